@@ -6,6 +6,7 @@ import { promisify } from "node:util";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
+import { MARIADB } from "../../../agent/tools/setup/binlog/mariadb.ts";
 import { thisHost, type Host } from "../../../agent/tools/setup/host.ts";
 import { removeMain, serviceMain, setupMain } from "../../../agent/tools/setup/main.ts";
 import type { Client } from "../../../cli/client.ts";
@@ -272,6 +273,37 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
     expect(settings).toEqual({ days: 10, ro: 1 });
   });
 
+  // Spec: TLS-8
+  test("get a certificate, report the restart that it needs, and then replicate with verified TLS", async () => {
+    // Setup itself skips this step for servers on loopback.
+    for (const { host, server: packaged } of sites) {
+      const server = MARIADB.at(host, packaged.dataDirectory)!;
+      const found = { server, facts: await MARIADB.facts(host, server) };
+      for (const change of await MARIADB.certify(host, found)) await change.apply();
+      expect(await MARIADB.certify(host, found)).toEqual([]);
+    }
+    const listPending = ({ problems = [] }: Status) => problems.filter(({ code }) => code === "restart-pending");
+    await untilStatus("a restart is pending on all", (status) => {
+      const text = JSON.stringify(listPending(status));
+      return sites.every(({ name }) => text.includes(name)) && text.includes("ssl_cert") ? null : text;
+    });
+    await client.command("shop", { command: "restart", onlyPending: true });
+    await untilStatus("all have restarted", (status) =>
+      status.operation === null && listPending(status).length === 0 ? null : JSON.stringify(status.problems),
+    );
+    const { primary } = await untilOnline();
+    for (const { server } of sites.filter(({ name }) => name !== primary))
+      await expect
+        .poll(() => server.sql("SHOW SLAVE STATUS"), { timeout: PATIENCE.deadlineMs })
+        .toMatchObject([
+          {
+            Slave_IO_Running: "Yes",
+            Master_SSL_Allowed: "Yes",
+            Master_SSL_CA_File: expect.stringMatching(/upstream-ca/),
+          },
+        ]);
+  });
+
   // Spec: SERVICE-1, SERVICE-3
   test("are stopped and started by Interrex's service commands, and stopping the primary first switches to a replica", async () => {
     const site = siteOf(String((await untilOnline()).primary));
@@ -317,6 +349,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       expect(server.pid).toBe(pid);
       expect(readdirSync(server.optionDirectory)).not.toContain("zz-interrex.cnf");
       expect(readdirSync(server.dataDirectory).filter((name) => name.startsWith("interrex."))).toEqual([]);
+      expect(JSON.stringify(await server.sql("SHOW SLAVE STATUS"))).not.toContain("upstream-ca");
       // Spec: OPEN-13
       const grants = JSON.stringify(await server.sql("SHOW GRANTS FOR root@localhost"));
       expect(grants).toContain("ALL PRIVILEGES");

@@ -304,6 +304,8 @@ describe.skipIf(process.getuid?.() !== 0)(
         expect(server.pid).toBe(pid);
         expect(readdirSync(server.optionDirectory)).not.toContain("zz-interrex.cnf");
         expect(readFileSync(server.optionFile, "utf8")).not.toContain("read-only");
+        const traces = [await server.sql("SHOW REPLICA STATUS"), readdirSync(server.dataDirectory)];
+        expect(JSON.stringify(traces)).not.toContain("upstream-ca");
         expect(persisted().includes("read_only")).toBe(name === primary);
         expect(persisted()).toContain("super_read_only");
         await server.sql(...statementsIn(said).filter((sql) => sql.startsWith("RESET")));

@@ -2,6 +2,7 @@
  * Lets a MariaDB or MySQL server keep its role after its agent is removed, and verifies that a replica still
  * replicates. Spec: FOUND-12
  */
+import { join } from "node:path";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Host } from "../host.ts";
@@ -10,10 +11,11 @@ import { isEnabled, quoteString, columnText, type Row } from "../../../engine/bi
 import { isAcknowledgerSql } from "../../../engine/binlog/replication/acknowledgers.ts";
 import { readSemiSyncVariables, setSemiSyncVariables } from "../../../engine/binlog/replication/semi-sync.ts";
 import { getChannelName, forChannel, replicaStatus } from "../../../engine/binlog/replication/status.ts";
+import { UPSTREAM_CA_FILE } from "../../../engine/binlog/replication/tls-clause.ts";
 import { queryAsAdmin, queryGlobalVariables } from "./administrator.ts";
 import type { SetupDialect } from "./dialect.ts";
 import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
-import { SetupError, type Change } from "../../../os/file-changes.ts";
+import { deleteFile, hostPath, SetupError, type Change } from "../../../os/file-changes.ts";
 
 const POLL_INTERVAL_MS = 200;
 const REPLICATION_TIMEOUT_MS = 30_000;
@@ -52,7 +54,8 @@ export async function writeRoleFile(dialect: SetupDialect, host: Host, facts: Se
  */
 export async function restorePlainReplication(
   dialect: SetupDialect,
-  { facts }: FoundServer,
+  host: Host,
+  { server, facts }: FoundServer,
   isLast: boolean,
 ): Promise<Change[]> {
   if (facts.role === "down" || facts.queryError !== null) return [];
@@ -69,6 +72,7 @@ export async function restorePlainReplication(
     ...(replica
       ? [change("see that it replicates as a plain replica", () => switchToPlainReplica(dialect, facts, replica))]
       : []),
+    ...deleteFile(hostPath(host, join(server.dataDirectory, UPSTREAM_CA_FILE))),
     change("drop the members' own accounts, which only agents use", () => dropAccounts(facts)),
     ...(isLast && facts.role === "primary"
       ? [change("drop the database interrex", () => queryAsAdmin(facts, "DROP DATABASE IF EXISTS interrex"))]
@@ -86,13 +90,16 @@ async function switchToPlainReplica({ engine }: SetupDialect, facts: ServerFacts
   const isRunning = (row: Row | undefined) => row?.["Slave_IO_Running"] === "Yes" && row["Slave_SQL_Running"] === "Yes";
   const common = facts.replicationUser?.name ?? columnText(replica["Master_User"]);
   const acknowledges = (await readSemiSyncVariables(query)).slave_enabled?.value === "1";
-  if (acknowledges || common !== columnText(replica["Master_User"])) {
+  // Without an agent, nobody would update that file, and the primary's next certificate would stop replication.
+  const hasAgentCa = columnText(replica["Master_SSL_CA_File"]).endsWith(`/${UPSTREAM_CA_FILE}`);
+  if (acknowledges || hasAgentCa || common !== columnText(replica["Master_User"])) {
     const channel = engine === "mysql" && getChannelName(replica) !== "" ? ` ${forChannel(replica)}` : "";
-    const login = engine === "mysql" ? "REPLICATION SOURCE TO SOURCE_USER" : "MASTER TO master_user";
+    const [statement, prefix] = engine === "mysql" ? ["REPLICATION SOURCE", "SOURCE"] : ["MASTER", "master"];
+    const options = `${prefix}_user = ${quoteString(common)}${hasAgentCa ? `, ${prefix}_ssl_ca = ''` : ""}`;
     await query("STOP REPLICA");
     try {
       await setSemiSyncVariables(query, { slave_enabled: "0" });
-      await query(`CHANGE ${login} = ${quoteString(common)}${channel}`);
+      await query(`CHANGE ${statement} TO ${options}${channel}`);
     } finally {
       if (replica["Slave_IO_Running"] !== "No") await query("START REPLICA");
     }

@@ -55,7 +55,7 @@ export function softwareFor(dialect: SetupDialect): Software {
       ...(isBootstrapped ? dialect.restore(facts).changes : []),
       ...new ManagedOptionFile(host, facts.configFile, READ_ONLY_FILE).delete(),
       ...unrestrictSocket(host, { server, facts }),
-      ...(isBootstrapped ? await restorePlainReplication(dialect, { server, facts }, isLast) : []),
+      ...(isBootstrapped ? await restorePlainReplication(dialect, host, { server, facts }, isLast) : []),
       ...AGENT_DATA_FILES.flatMap((file) => deleteFile(hostPath(host, join(server.dataDirectory, file)))),
     ],
     // Setup never has to create a server, because installing the package does that.
