@@ -22,6 +22,7 @@ import {
   adoptedFiles,
   backUpFiles,
   MAIN_FILE,
+  OWN_SETTINGS_TITLE,
   putFiles,
   commentOutSettings,
   type AdoptedFiles,
@@ -33,7 +34,6 @@ import { CERTIFICATE_FILE } from "../../../engine/server-key.ts";
 type SettingValues = Map<string, string>;
 
 const TRIAL_TIMEOUT_MS = 30_000;
-const TITLE = "what belongs to this host. The rest has come from the primary";
 /**
  * A standby does not start if one of these settings is lower than on its primary. The values are PostgreSQL's defaults.
  */
@@ -81,7 +81,7 @@ export async function adopt(host: Host, found: FoundServer, input: AdoptionInput
     const files = adoptedFiles(primary, isOwn);
     const { text, mode } = files.texts.get(MAIN_FILE) ?? { text: "", mode: 0o600 };
     const block = {
-      title: TITLE,
+      title: OWN_SETTINGS_TITLE,
       lines: lines.map((line) => Buffer.from(line).toString("latin1")),
       place: "last",
     } as const;

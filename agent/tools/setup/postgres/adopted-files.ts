@@ -9,6 +9,7 @@ import { withoutBlock } from "../../../os/file-blocks.ts";
 import { CERTIFICATE_TITLE } from "../certificate.ts";
 
 export const MAIN_FILE = "postgresql.conf";
+export const OWN_SETTINGS_TITLE = "what belongs to this host. The rest has come from the primary";
 /** The subdirectory for files that the primary keeps outside its configuration directory. */
 const EXTERNAL_DIRECTORY = "from-primary";
 /** An adopted file must never get one of these names. Debian's tools read the first three as root. */

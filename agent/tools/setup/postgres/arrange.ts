@@ -33,6 +33,7 @@ import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
 import { SetupError, readIfExistsForSetup, type Change, hostPath, writeFile } from "../../../os/file-changes.ts";
 import { KnownKeys } from "../../../engine/known-keys.ts";
 import { chooseListening } from "../listening.ts";
+import { OWN_SETTINGS_TITLE } from "./adopted-files.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
 export const SETTINGS_TITLE = "for replicas and their rewind";
@@ -114,13 +115,17 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   };
 }
 
+/** On a host that has taken the primary's files, the line has moved to the block of its own settings. */
 export function findListenLine(host: Host, found: FoundServer): ListenLine | null {
   const path = findConfigFiles(host, found)?.settings ?? "";
-  const lines = getBlockLines(readIfExistsForSetup(path) ?? "", SETTINGS_TITLE).filter(Boolean);
-  const line = lines.find((each) => each.startsWith("listen_addresses"));
-  const replace = (next: string) =>
-    putBlock(path, { title: SETTINGS_TITLE, lines: lines.map((each) => (each === line ? next : each)), place: "last" });
-  return line === undefined ? null : { path, line, replace };
+  for (const title of [OWN_SETTINGS_TITLE, SETTINGS_TITLE]) {
+    const lines = getBlockLines(readIfExistsForSetup(path) ?? "", title).filter(Boolean);
+    const line = lines.find((each) => each.startsWith("listen_addresses"));
+    const replace = (next: string) =>
+      putBlock(path, { title, lines: lines.map((each) => (each === line ? next : each)), place: "last" });
+    if (line !== undefined) return { path, line, replace };
+  }
+  return null;
 }
 
 export const storePassword: Software["storePassword"] = (host, { facts }, { file, name, password }) => {
