@@ -17,10 +17,10 @@ import { CONNECTOR_SOCKET } from "../../process/connector-sockets.ts";
 
 /**
  * These are deleted even without `--purge`. With the first three, the host could still authenticate to the other
- * agents, or as its connector. The last holds server settings, which a later agent would apply although they are
- * outdated by then.
+ * agents, or as its connector. The others hold servers' settings and keys, which a later agent would use although they
+ * are outdated by then.
  */
-const SENSITIVE_FILES = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
+const SENSITIVE_FILES = ["peers.json", "secrets.json", "connector.pem", "server-config.json", "server-keys.json"];
 /**
  * The files that a purge deletes. Anything else may be the operator's, or the only copy of something: data that
  * rebuilds have saved, WAL that was not archived, or a server's log.
