@@ -65,7 +65,7 @@ function aptHost(
   const root = join(scratch, name);
   const stanza = (each: string) =>
     `Package: ${each}\nStatus: install ok installed\nVersion: 2.41\nArchitecture: ${architecture}\nMaintainer: x\nDescription: x\n`;
-  write(join(root, "var/lib/dpkg/status"), ["libc6", "libstdc++6", "nftables"].map(stanza).join("\n"));
+  write(join(root, "var/lib/dpkg/status"), ["libc6", "libstdc++6", "libatomic1", "nftables"].map(stanza).join("\n"));
   write(join(root, "etc/apt/sources.list.d/interrex.sources"), sources);
   for (const path of [
     "etc/apt/apt.conf.d",
@@ -100,7 +100,16 @@ async function dnfHost(name: string, key = join(out, "dnf/interrex.asc")) {
     `cp -L --parents /bin/sh /bin/grep $(ldd /bin/sh /bin/grep | grep -o '/lib[^ ]*') "$0"`,
     root,
   ]);
-  const provided = ["/bin/sh", "glibc = 2.28", "libstdc++", "util-linux", "coreutils", "grep", "nftables"].join(", ");
+  const provided = [
+    "/bin/sh",
+    "glibc = 2.28",
+    "libstdc++",
+    "libatomic",
+    "util-linux",
+    "coreutils",
+    "grep",
+    "nftables",
+  ].join(", ");
   const spec = `Name: base\nVersion: 1\nRelease: 1\nSummary: x\nLicense: x\nProvides: ${provided}\n%description\n%files\n`;
   write(join(root, "base.spec"), spec);
   await run("rpmbuild", [
