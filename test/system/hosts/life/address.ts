@@ -43,6 +43,8 @@ export async function changeAddresses(company: Company): Promise<void> {
     await moving.type(
       "ip address add 10.78.0.5/24 dev eth0; rex agent setup --monitoring-port 9187 --address 10.78.0.5 --apply",
     );
+    // Setup has restarted the server.
+    await company.settled();
     await moving.type(`ip address del ${before}/24 dev eth0; ip route add 10.77.0.0/24 dev eth0`);
     await company.rex(`datasource ${moving.name} restart`);
     await expectAt(company, moving, "10.78.0.5");
