@@ -17,6 +17,7 @@ import { type CheckJson, checkToJson, checkCertificateExpiry } from "../../../..
 import { readConfig, type AgentConfig } from "../../../../agent/config/config.ts";
 import { Addresses } from "../../../../agent/member/coordinator/addresses.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
+import { asAgent, KEY, listenOn } from "../peer/asking.ts";
 
 const TOKEN = "rex_agent_alpha_0123456789ab_secret";
 
@@ -128,13 +129,15 @@ test("a wrong clock is reported with its offset", async () => {
 });
 
 test("--check contacts the other members' agents, and warns of one that is unreachable", async () => {
-  const here = { host: "127.0.0.1", port: (coordinator.address() as AddressInfo).port };
+  const agent = await listenOn(createSecureServer(asAgent("db1"), (_request, response) => response.end()));
+  onTestFinished(agent.close);
+  const here = { host: "127.0.0.1", port: agent.port };
   const members = [
     { member: "db1", role: "primary", server: null, agent: here },
     { member: "db2", role: "replica", server: null, agent: { ...here, port: 1 } },
     { member: "db3", role: "replica", server: null, agent: null },
   ] as const;
-  answer = { status: 200, body: { ...view(Date.now()), members } };
+  answer = { status: 200, body: { ...view(Date.now()), members, peerKey: KEY } };
   const checks = await agentChecks(configured());
   const levels = checks.flatMap(({ name, level }) => (/db\d/.test(name) ? [`${name}: ${level}`] : []));
   expect(levels).toEqual(["agent of db1: ok", "agent of db2: warning", "clock against db1: ok"]);

@@ -63,6 +63,9 @@ function words(more: object = {}) {
   };
 }
 
+/** Elsewhere MariaDB gets a certificate, which only root can install. */
+const ON_LOOPBACK = { address: "127.0.0.1" };
+
 const said = () => host.said.splice(0).join("");
 const commands = () => host.ran.splice(0).filter((line) => /^systemctl (?!is-)/.test(line));
 const fileOf = (name: string) => join(host.configuration, name);
@@ -347,7 +350,7 @@ describe("setup on a host with Debian's MariaDB package", () => {
   // Spec: PROVISION-1
   test("accepts an empty data directory, and configures the engine as mariadb", async () => {
     mkdirSync(join(host.root, DATA), { recursive: true });
-    expect(await setupMain(words({ dataDirectory: DATA }), APPLY, host)).toBe(0);
+    expect(await setupMain(words({ dataDirectory: DATA, ...ON_LOOPBACK }), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mariadb"/);
   });
 
@@ -397,7 +400,7 @@ describe("setup on a host with MySQL's packages", () => {
     renameSync(join(host.root, "usr/sbin/mysqld"), join(host.root, "usr/sbin/mariadbd"));
     symlinkSync("mariadbd", join(host.root, "usr/sbin/mysqld"));
     symlinkSync("mariadb.service", join(units(), "mysql.service"));
-    expect(await setupMain(words({ dataDirectory: DATA }), APPLY, host)).toBe(0);
+    expect(await setupMain(words({ dataDirectory: DATA, ...ON_LOOPBACK }), APPLY, host)).toBe(0);
     expect(readFileSync(fileOf("agent.toml"), "utf8")).toMatch(/engine = "mariadb"/);
   });
 });
