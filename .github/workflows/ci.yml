@@ -26,7 +26,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]
+        shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
     uses: ./.github/workflows/on-debian.yml
     with:
-      command: .ci/install --all && INTERREX_SHARD=${{ matrix.shard }}/11 npm run test:rest
+      command: .ci/install --all && INTERREX_SHARD=${{ matrix.shard }}/12 npm run test:rest

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { type Job, singleJobs } from "./jobs.ts";
 
 /** With this many, each shard takes about half an hour. `.github/workflows/ci.yml` has the same number. */
-export const SHARDS = 11;
+export const SHARDS = 12;
 
 export const SHARDS_FILE = join(import.meta.dirname, "shards.json");
 
