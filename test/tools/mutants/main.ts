@@ -36,6 +36,7 @@ const COPIED = [
   "scripts",
   "selfhost",
   "test/unit/agent",
+  "test/unit/worker",
   "test/servers",
   "test/support/servers",
   "test/tools/moved-sessions",
@@ -50,6 +51,7 @@ const QUICK_SEEDS = 150;
 /** Most of what the tests see, these see within a few seconds. */
 const QUICK_TESTS = ["test/unit/domain", "test/unit/core/tables"];
 const MACHINE_TESTS = ["test/unit/core/**/*.test.ts", "test/unit/domain/**/*.test.ts"];
+const WORKERD_CONFIG = 'export { default } from "./test/unit/worker/vitest.config.ts";\n';
 const TESTS_DEADLINE_MS = 300_000;
 
 const HELP = `npm run -s mutants -- [--only ID,ID] [--quick] [--by WHO] [--seeds N] [--other-seeds M] [--last] [--out FILE]
@@ -203,6 +205,8 @@ function isMachineTest(file: string): boolean {
 function failingTest(named: Fault["tests"], testNamePattern?: string): string | null {
   const include = named ?? MACHINE_TESTS;
   const isLive = named?.some((file) => file.startsWith("test/servers/")) === true;
+  const isInWorkerd = include.every((file) => file.startsWith("test/unit/worker/"));
+  if (isInWorkerd) cpSync(join(ROOT, "dist/web"), join(COPY, "dist/web"), { recursive: true });
   const timeoutMs = isLive ? 120_000 : 30_000;
   // Node can import the machines' tests itself, which is faster.
   const loader = include.every(isMachineTest)
@@ -211,7 +215,10 @@ function failingTest(named: Fault["tests"], testNamePattern?: string): string | 
   const config = {
     test: { include, testNamePattern, testTimeout: timeoutMs, hookTimeout: timeoutMs, isolate: false, ...loader },
   };
-  writeFileSync(join(COPY, "vitest.config.ts"), `export default ${JSON.stringify(config)};\n`);
+  writeFileSync(
+    join(COPY, "vitest.config.ts"),
+    isInWorkerd ? WORKERD_CONFIG : `export default ${JSON.stringify(config)};\n`,
+  );
   // Tests of real servers clean up after themselves: these are not cut short by the first that fails.
   if (named) return failingAmong({ files: named, bail: isLive ? 0 : 1 });
   return failingAmong({ files: QUICK_TESTS, bail: 1 }) ?? failingAmong({ files: [], bail: 1 });
