@@ -293,3 +293,15 @@ it("an incident that is dated back to a replica's silence is an upper bound, bec
   expect(newest).toMatchObject({ cause: { code: "server-died" }, isAtMost: true });
   expect(newest!.durationMs).toBeGreaterThan(3_000);
 });
+
+it("an incident whose end is seen after a pause between polls is an upper bound", async () => {
+  const pair = await foundPair({ durability: "sync", sync: { k: 1, onLoss: "block" }, settings: {} });
+  for (let count = 0; count < 20; count += 1) await round(pair, { apartMs: 400 });
+  pair.members.db1.server.health = { ...UNKNOWN_HEALTH, ackWaitMs: 3_000 };
+  await round(pair);
+  expect((await list()).incidents[0]).toMatchObject({ toWallMs: null, isAtMost: false });
+  pair.members.db1.server.health = UNKNOWN_HEALTH;
+  pass(1_700);
+  await round(pair);
+  expect((await list()).incidents[0]).toMatchObject({ toWallMs: expect.any(Number), isAtMost: true });
+});
