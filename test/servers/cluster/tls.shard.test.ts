@@ -1,6 +1,6 @@
 /** Replicas and connectors verify a server by its key, whatever happens to its certificate. Spec: TLS-5, TLS-6, TLS-7 */
-import { appendFileSync, chownSync, readFileSync, statSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
@@ -11,20 +11,13 @@ import type { RealCluster } from "../../support/harness/cluster.ts";
 import { withClient } from "../../support/harness/database.ts";
 import { ALL_DATABASES } from "../../support/harness/databases.ts";
 import { AGENT, CLIENT, REPLICATOR } from "../../support/harness/mariadb.ts";
-import type { RealMember } from "../../support/harness/postgres.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
+import { giveCertificate, pemOf, putFile } from "../../support/harness/server-certificate.ts";
 
 const LIMITS = { deadlineMs: 60_000, everyMs: 200 };
-const pemOf = ({ dataDirectory }: RealMember) => join(dirname(dataDirectory), "server.pem");
-
-function putFile(member: RealMember, path: string, text: string): void {
-  const { uid, gid } = statSync(member.dataDirectory);
-  writeFileSync(path, text, { mode: 0o600 });
-  chownSync(path, uid, gid);
-}
 
 describe.for(ALL_DATABASES)("$title", { timeout: 300_000 }, (database) => {
   const { engine } = database;
@@ -101,11 +94,8 @@ describe.for(ALL_DATABASES)("$title", { timeout: 300_000 }, (database) => {
       create: { durability: "sync", sync: { k: 1, onLoss: "block" } },
       startServers: (members, pristine) => {
         for (const member of members) {
-          const [pem, config] = [pemOf(member), database.configFileOf(member)];
-          putFile(member, pem, issueSelfSigned(SETUP_CERTIFICATE_NAME));
-          putFile(member, join(dirname(pem), "../passwords"), isPostgres ? "*:*:*:postgres:secret\n" : "");
-          const postgres = `ssl = on\nssl_cert_file = '${pem}'\nssl_key_file = '${pem}'\n`;
-          appendFileSync(config, isPostgres ? postgres : `ssl_cert = ${pem}\nssl_key = ${pem}\n`);
+          giveCertificate(database, member);
+          putFile(member, join(member.dataDirectory, "../../passwords"), isPostgres ? "*:*:*:postgres:secret\n" : "");
         }
         return startReadOnly(members, pristine);
       },

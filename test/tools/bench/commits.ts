@@ -13,11 +13,14 @@ import { queryAsAdmin } from "../../support/harness/workload/servers.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { makeServers, startReplicated } from "./failover/replicated.ts";
 import { parseEngineOption, parseWholeNumber } from "../../support/harness/options.ts";
+import { giveCertificate } from "../../support/harness/server-certificate.ts";
+import { startReadOnly } from "../../support/harness/server.ts";
 
-const HELP = `Usage: node scripts/run.mjs test/tools/bench/commits.ts [--engine postgres|mariadb|mysql] [--runs 7]
+const HELP = `Usage: node scripts/run.mjs test/tools/bench/commits.ts [--engine postgres|mariadb|mysql] [--runs 7] [--tls]
 
 Three servers under Interrex with \`sync 1\`, and three without it whose commits wait until one replica has synced them, take turns.
 Clients connect directly. Small: 8 clients insert a row each. Bulk: one inserts 1,000 rows of 1 kB at a time.
+With --tls, Interrex's servers get a certificate and replicate with TLS. The others never do.
 `;
 const PATIENCE = { deadlineMs: 300_000, everyMs: 50 };
 /** Well within what a paused dataservice tolerates. */
@@ -54,6 +57,7 @@ const { values } = parseArgs({
   options: {
     engine: { type: "string", default: "postgres" },
     runs: { type: "string", default: "7" },
+    tls: { type: "boolean", default: false },
     help: { type: "boolean", default: false },
   },
 });
@@ -97,7 +101,13 @@ const stage = await Stage.open(console.error, database);
 for (const name of ["SIGINT", "SIGTERM"] as const)
   process.once(name, () => void stage.end().then(() => process.exit(1)));
 try {
-  const cluster = await stage.cluster({ create: { durability: "sync" } });
+  const cluster = await stage.cluster({
+    create: { durability: "sync" },
+    startServers: (members, pristine) => {
+      for (const member of values.tls ? members : []) giveCertificate(database, member);
+      return startReadOnly(members, pristine);
+    },
+  });
   const plan = { ...(await stage.pristine()), directory: makeDirectory(join(stage.tempdir, "bare")) };
   const bare = await makeServers(plan, database);
   await startReplicated(bare, plan, database);
