@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import type { Endpoint, MemberKey, ServerKey } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { zMemberKeys } from "#shared/protocol/wire.ts";
+import { MAX_MEMBER_KEYS, zMemberKeys } from "#shared/protocol/wire.ts";
 import { writeDurably } from "../os/files.ts";
 import { readJson } from "../os/json.ts";
 import { type Chain, computeServerKey, verifyServer } from "./server-key.ts";
@@ -115,9 +115,11 @@ export class KnownKeys {
 
   #replace(member: string, key: MemberKey | undefined): void {
     if (this.#all.some((each) => JSON.stringify(each) === JSON.stringify(key))) return;
-    // A member that has been removed may have had the same address.
+    // A member that has been removed may have had the same address. Otherwise its key stays until the list is full.
     const former = key && this.find(key);
-    this.#all = [...this.#all.filter((each) => each.member !== member && each !== former), ...(key ? [key] : [])];
+    this.#all = [...this.#all.filter((each) => each.member !== member && each !== former), ...(key ? [key] : [])].slice(
+      -MAX_MEMBER_KEYS,
+    );
     try {
       writeDurably(this.#path, `${JSON.stringify(this.#all)}\n`);
     } catch {

@@ -527,7 +527,8 @@ export const zPoll = z.strictObject({
 });
 
 export const zUpstream = z.strictObject({ member: zName, host: zHostAddress, port: zPort });
-export const zMemberKeys = z.array(zUpstream.extend(zServerKey.shape)).max(100);
+export const MAX_MEMBER_KEYS = 100;
+export const zMemberKeys = z.array(zUpstream.extend(zServerKey.shape)).max(MAX_MEMBER_KEYS);
 
 const zAutomatic = z
   .strictObject({ incarnation: z.string(), held: z.array(z.string()), acknowledged: z.array(z.string()) })

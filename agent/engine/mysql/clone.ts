@@ -225,8 +225,9 @@ async function prepareTls(control: RebuildContext, caFile: string): Promise<stri
   const own = selectTlsOptions(readAccountOptions(options.passwordFile, options.replicationUser));
   const [row] = await runQuery(control, "SELECT @@global.clone_ssl_ca AS ca");
   const hasTls = !!options.keys?.find(upstream)?.hash;
+  const clause = hasTls ? " REQUIRE SSL" : "";
   // The operator's own `clone_ssl_ca` stays.
-  if (!/(?:^|(?:data|clone)-ca\.pem)$/.test(columnText(row?.["ca"]))) return hasTls ? " REQUIRE SSL" : "";
+  if (!/(?:^|(?:data|clone)-ca\.pem)$/.test(columnText(row?.["ca"]))) return clause;
   const sighting = hasTls && isVerifiedByAgent(own) ? options.keys?.findSighting(upstream) : null;
   if (sighting === undefined)
     throw new Refusal(
@@ -238,5 +239,5 @@ async function prepareTls(control: RebuildContext, caFile: string): Promise<stri
     : own?.has("ssl-ca") && readIfExists(own.get("ssl-ca") ?? "");
   if (root) writeDurably(caFile, root);
   await runQuery(control, `SET GLOBAL clone_ssl_ca = ${root ? quoteString(caFile) : "DEFAULT"}`);
-  return hasTls ? " REQUIRE SSL" : "";
+  return clause;
 }
