@@ -306,6 +306,8 @@ export interface Engine {
    * accounts.
    */
   copyAccounts?(): Promise<EngineOutcome>;
+  /** Lets the replication account log in from the members' addresses. For PostgreSQL that is a matter of files. */
+  admit?(admissions: Admissions): Promise<void>;
   /**
    * Makes the server retain the log that the other members need, and no more. Runs concurrently with other tasks. Never
    * throws.
@@ -365,3 +367,11 @@ export const DELAYED_REPLICA_PROBLEM = problemReport(
   "it is a delayed replica, and first applies what it has received",
   ["delay"],
 );
+
+/** What is known of the other members' addresses. */
+export interface Admissions {
+  /** Each one's address, or null while that is not known. Null if it is not known which members there are. */
+  members: ReadonlyMap<string, string | null> | null;
+  /** The address from which a member's connections arrive. Behind NAT, or on a host with several, it is another. */
+  sources?: ReadonlyMap<string, string>;
+}

@@ -6,7 +6,7 @@ import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import type { ServerConfig } from "../config/config.ts";
-import type { Engine } from "../engine/engine.ts";
+import type { Admissions, Engine } from "../engine/engine.ts";
 import { Deadline } from "../os/deadline.ts";
 import type { PollOutcome } from "./coordinator/failures.ts";
 
@@ -18,8 +18,8 @@ export class Membership {
   readonly #server: ServerConfig;
   readonly #engine: Engine;
   readonly #log: Logger;
-  /** The member addresses that pg_hba.conf was last checked against. */
-  #known = new Map<string, string | null>();
+  /** The member addresses that were last admitted. */
+  #known: Admissions["members"] = null;
   readonly #sources = new Map<string, string>();
   #pause = new Deadline(0);
 
@@ -66,34 +66,34 @@ export class Membership {
 
   /** Admits the address from which a member's host has announced itself. That needs no coordinator. Spec: HOSTS-4 */
   async admitSource(member: string, address: string): Promise<void> {
-    if (this.#server.engine !== "postgres") return;
     this.#sources.set(member, address.replace(/^::ffff:/, ""));
     await this.#writeRules(null);
   }
 
-  /** Keeps the lines of pg_hba.conf in step with the members and their addresses. Spec: HOSTS-4 */
+  /** Keeps the replication logins in step with the members and their addresses. Spec: HOSTS-4 */
   async #admit({ logNeeds, peers }: Reply): Promise<void> {
-    if (this.#server.engine !== "postgres" || !logNeeds) return;
+    if (!logNeeds) return;
     const addresses = logNeeds.map(
       ({ member }) => [member, peers.find(({ host }) => host === member)?.endpoint.host ?? null] as const,
     );
-    // A member that stops reporting keeps its last address, so that a failover never waits for pg_hba.conf to be
-    // rewritten.
-    const known = new Map(addresses.map(([member, address]) => [member, address ?? this.#known.get(member) ?? null]));
-    if ([...known].join(" ") === [...this.#known].join(" ")) return;
+    // A member that stops reporting keeps its last address, so that a failover never waits for it to be admitted.
+    const known = new Map(addresses.map(([member, address]) => [member, address ?? this.#known?.get(member) ?? null]));
+    if (this.#known && [...known].join(" ") === [...this.#known].join(" ")) return;
     this.#known = known;
     for (const member of this.#sources.keys()) if (!known.has(member)) this.#sources.delete(member);
     await this.#writeRules(known);
   }
 
-  async #writeRules(members: ReadonlyMap<string, string | null> | null): Promise<void> {
+  async #writeRules(members: Admissions["members"]): Promise<void> {
+    const admissions = { members, sources: this.#sources };
     try {
+      if (this.#engine.admit) return await this.#engine.admit(admissions);
       const { admitMembers } = await import("../engine/postgres/config/member-rules.ts");
-      const lines = admitMembers(this.#server, { members, sources: this.#sources });
+      const lines = admitMembers(this.#server, admissions);
       if (lines) this.#log.info({ lines }, "pg_hba.conf has new lines for the members");
     } catch (error) {
-      [this.#known, this.#pause] = [new Map(), new Deadline(RETRY_MS)];
-      this.#log.debug({ error: String(error) }, "pg_hba.conf was not compared with the members' addresses");
+      [this.#known, this.#pause] = [null, new Deadline(RETRY_MS)];
+      this.#log.debug({ error: String(error) }, "the members' addresses were not admitted");
     }
   }
 }

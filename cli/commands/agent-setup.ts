@@ -43,7 +43,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--replication-user <name>", summary: "setup: replicas log in with this account of yours" },
   {
     flags: "--allow <networks>",
-    summary: "setup: networks from which PostgreSQL accepts the replication login, besides the members",
+    summary: "setup: networks from which the replication login is accepted, besides the members; or `members`",
   },
   {
     flags: "--own-settings <names>",
@@ -239,13 +239,15 @@ function parseKeepSessions(call: CommandCall): Record<string, string | boolean> 
 function parseNetwork(text: string): string {
   const [address = "", bits, ...more] = text.toLowerCase().split("/");
   const maxBits = isIP(address) === 4 ? 32 : 128;
+  // The agents add the other members.
+  if (bits === undefined && address === "members") return "samehost";
   if (bits === undefined && ["all", "samenet"].includes(address)) return address;
   if (isIP(address) !== 0 && more.length === 0 && /^\d+$/.test(bits ?? "0") && Number(bits ?? 0) <= maxBits)
     return `${address}/${bits ?? maxBits}`;
   throw failure(
     "usage",
     `--allow has '${text}'`,
-    "give networks such as 10.0.0.0/16, comma-separated, or samenet or all",
+    "give networks such as 10.0.0.0/16, comma-separated, or members, samenet or all",
   );
 }
 

@@ -40,6 +40,8 @@ import { formatReplicaTlsLines } from "./replication/tls-clause.ts";
 import { readDefaults } from "./server/defaults.ts";
 import { isWithoutTables, readMetadata } from "./server/metadata.ts";
 import { evaluateServer, evaluateVersion, type EngineRequirements, type GlobalVariables } from "./support.ts";
+import { listReplicationAccounts } from "./replication/acknowledgers.ts";
+import { findModelRoute, MODEL_HOST } from "./replication/address-accounts.ts";
 
 /**
  * Timeout for queries that list tables. With many tables `information_schema` is slow, and that must not time out the
@@ -367,8 +369,15 @@ async function checkReplicationAccount({
   options,
   own,
   replica,
+  query: queryAsAgent,
 }: ServerCheckContext): Promise<CheckFinding> {
-  const connection = new ServerConnection(target);
+  // The account for this host's address is the agent's copy of the model, and the agent may not run yet.
+  const accounts = await listReplicationAccounts(queryAsAgent, target.user).catch(() => []);
+  const route = accounts.some(({ host }) => host === MODEL_HOST) ? await findModelRoute(queryAsAgent) : null;
+  const connection = new ServerConnection({
+    ...target,
+    ...(route && { at: route.at, tls: () => target.tls?.() ?? route.tls?.() ?? null }),
+  });
   const query = (sql: string) => connection.query(sql, CHECK_QUERY_TIMEOUT_MS);
   try {
     const missing = await findMissingPrivileges(query, [REPLICATION_PRIVILEGE, ...own.copyRights]);

@@ -11,6 +11,7 @@ import { Deadline, withTimeout } from "../../os/deadline.ts";
 import { SpaceWatch } from "../space.ts";
 import type { ConditionMonitor } from "../conditions.ts";
 import type {
+  Admissions,
   BlockTask,
   Engine,
   EngineOutcome,
@@ -40,7 +41,13 @@ import { LogTail } from "./log/tail.ts";
 import type { ProbeSample, RestoreActions, PeriodicSample } from "./conditions/table.ts";
 import { readSemiSyncState } from "./conditions/semi-sync.ts";
 import { watchConditions } from "./conditions/watch.ts";
-import { getErrorCode, isServerError, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
+import {
+  type QueryFn,
+  getErrorCode,
+  isServerError,
+  ServerConnection,
+  type ConnectionTarget,
+} from "./connection/connection.ts";
 import { type Control, isReadOnly, assertReadOnly, runQuery } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
 import { type GtidComparison, findErrant, findOwnWrites } from "./errant/find.ts";
@@ -52,7 +59,13 @@ import { PendingSettings } from "./probe/pending-settings.ts";
 import { tryOwnLogin, tryReplicaLogin } from "./probe/new-logins.ts";
 import { Probe } from "./probe/probe.ts";
 import type { RebuildContext } from "./rebuild/rebuild.ts";
-import { refreshMemberAccounts, createMemberAccounts, ownAcknowledger } from "./replication/acknowledgers.ts";
+import { AddressAccounts } from "./replication/address-accounts.ts";
+import {
+  type AccountContext,
+  refreshMemberAccounts,
+  createMemberAccounts,
+  ownAcknowledger,
+} from "./replication/acknowledgers.ts";
 import { BlockedCopy } from "./replication/blocked-copy.ts";
 import { BlockedFollow } from "./replication/blocked-follow.ts";
 import { BlockedLogins } from "./replication/blocked-logins.ts";
@@ -82,6 +95,7 @@ import { localTarget, remoteTarget } from "./connection/targets.ts";
 import type { EngineCheck } from "../requirements.ts";
 import { watchOwnKey } from "./connection/own-key.ts";
 import { isTlsOutdated } from "./replication/verified-stream.ts";
+import { DEFAULT_REPLICATION_USER } from "../configuration.ts";
 
 /** The timeout of each clean-up step after a promotion. */
 const CLEAN_UP_TIMEOUT_MS = 10_000;
@@ -138,7 +152,10 @@ export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
   assertOptions(options);
   let driver: BinlogDriver;
   const engine = new Supervisor(options.log, (supervisor) => (driver = new BinlogDriver(options, dialect, supervisor)));
-  return Object.assign(engine, { copyAccounts: () => driver.copyAccounts() });
+  return Object.assign(engine, {
+    copyAccounts: () => driver.copyAccounts(),
+    admit: async (admissions: Admissions) => driver.addressAccounts?.admit(admissions),
+  });
 }
 
 class BinlogDriver implements Driver {
@@ -177,6 +194,8 @@ class BinlogDriver implements Driver {
   #reviewPauseMs = REVIEW_MS.firstPause;
   #isTryingLogin = false;
   #sightedMs = -Infinity;
+  /** Null if replicas log in with an account of the operator's. */
+  readonly addressAccounts: AddressAccounts | null;
   readonly #watchOwnKey: ((life: number) => Promise<void>) | undefined;
   /** Set from the moment when the agent stops a healthy stream to change its login, until the new stream runs. */
   #newStream: { wait: Deadline; isStarted: boolean } | null = null;
@@ -270,7 +289,30 @@ class BinlogDriver implements Driver {
       onLost: () => this.#supervisor.hint("upstream-lost"),
     });
     this.#watchOwnKey = options.keys && watchOwnKey(options.keys, this.#localTarget(), (sql) => this.#probe.query(sql));
+    this.addressAccounts = replicationUser === DEFAULT_REPLICATION_USER ? this.#createAddressAccounts() : null;
     for (const duty of dialect.replicaDuties) void this.#keepDuty(duty);
+  }
+
+  #createAddressAccounts(): AddressAccounts {
+    return new AddressAccounts({
+      user: this.#options.replicationUser,
+      ownHost: this.endpoint.host,
+      read: async (use) => {
+        if (!this.#probe.isConnected || this.#probe.isStopping) return undefined;
+        return this.#withExtraConnection(async (connection) => {
+          const query = (sql: string) => connection.query(sql, REVIEW_MS.login);
+          return (await this.#dialect.semiSync.areAccountsLocked?.(query)) ? undefined : use(query);
+        });
+      },
+      run: (work) => assertOk(this.#changeAccounts(work)),
+    });
+  }
+
+  #changeAccounts(work: (context: AccountContext, query: QueryFn) => Promise<void>): Promise<EngineOutcome> {
+    const more = { semiSync: this.#dialect.semiSync, onChange: () => this.#blockedLogins.release() };
+    return this.#runExclusively(RESTORE_MS, (control) =>
+      work({ ...control, ...more }, (sql) => runQuery(control, sql)),
+    );
   }
 
   async observe(rights?: ObserveOptions): Promise<Observation> {
@@ -315,6 +357,8 @@ class BinlogDriver implements Driver {
       };
     if (isRunning && this.#supervisor.isIdle && !this.#probe.isStopping)
       yield { start: () => this.#watchOwnKey?.(this.#probe.life), risk: "other hosts may not know the server's key" };
+    if (isRunning && this.#supervisor.isIdle)
+      yield { start: () => this.addressAccounts?.reviewIfDue(), risk: "a member may not be admitted to replicate" };
     if (isRunning && upstream)
       yield { start: () => this.#sight(upstream, observation), risk: "this replica may not know its primary's key" };
     if (isRunning && report.inRecovery && this.#supervisor.isIdle)
@@ -580,12 +624,13 @@ class BinlogDriver implements Driver {
   }
 
   /**
-   * Copies the password of the common replication account to the members' own accounts. This is queued like other
+   * Copies the password of the common replication account to those that are derived from it. This is queued like other
    * tasks, because a promotion in progress would miss the change.
    */
   copyAccounts(): Promise<EngineOutcome> {
-    const more = { semiSync: this.#dialect.semiSync, onChange: () => this.#blockedLogins.release() };
-    return this.#runExclusively(RESTORE_MS, (control) => refreshMemberAccounts({ ...control, ...more }));
+    return this.#changeAccounts(
+      (context, query) => this.addressAccounts?.update(context, query) ?? refreshMemberAccounts(context),
+    );
   }
 
   async sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {

@@ -2,16 +2,22 @@
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { PeerLinks } from "./links.ts";
 import { ANNOUNCE } from "./requests.ts";
+import type { PeerTarget } from "./signed-request.ts";
 
-const TIMEOUT_MS = 1_000;
+const TIMEOUT_MS = 3_000;
 
-/** Never rejects: the login that follows reports a member that has not admitted this host. */
-export async function announceToMembers({ host: from, members, peerKey: key, engine }: HostView): Promise<void> {
-  if (key === undefined || engine !== "postgres") return;
-  const links = new PeerLinks(undefined);
-  const targets = members.flatMap(({ member: to, agent: endpoint }) =>
+/** Returns the agents of the other members, as far as the coordinator knows their addresses. */
+export function listOtherAgents({ host: from, members, peerKey: key = "" }: HostView): PeerTarget[] {
+  return members.flatMap(({ member: to, agent: endpoint }) =>
     endpoint && to !== from ? [{ from, to, endpoint, key }] : [],
   );
-  await Promise.allSettled(targets.map((target) => links.request(target, ANNOUNCE, { timeoutMs: TIMEOUT_MS })));
+}
+
+/** Never rejects: the login that follows reports a member that has not admitted this host. */
+export async function announceToMembers(view: HostView): Promise<void> {
+  const links = new PeerLinks(undefined);
+  await Promise.allSettled(
+    listOtherAgents(view).map((peer) => links.request(peer, ANNOUNCE, { timeoutMs: TIMEOUT_MS })),
+  );
   links.close();
 }

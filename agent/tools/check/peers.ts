@@ -22,6 +22,7 @@ import { type ClockReadings, checkClock } from "./clock.ts";
 import { withDnsHint } from "../../engine/reach.ts";
 import { connectTo } from "../../member/peer/connect.ts";
 import type { PeerTarget } from "../../member/peer/signed-request.ts";
+import { listOtherAgents } from "../../member/peer/announce.ts";
 
 const TIMEOUT_MS = 2_000;
 
@@ -49,10 +50,7 @@ export const PEERS: Requirement<PeerProbe[]>[] = [
 
 /** Checks the agent of every other member in `view`. Never rejects. */
 export async function checkPeers(view: HostView | null): Promise<EngineCheck[]> {
-  const probes = view?.members.flatMap(({ member: to, agent: endpoint }) =>
-    endpoint && to !== view.host ? [probePeer({ from: view.host, to, endpoint, key: view.peerKey ?? "" })] : [],
-  );
-  return evaluateRequirements(PEERS, await Promise.all(probes ?? []));
+  return evaluateRequirements(PEERS, await Promise.all((view ? listOtherAgents(view) : []).map(probePeer)));
 }
 
 async function probePeer(peer: PeerTarget): Promise<PeerProbe> {

@@ -1,7 +1,7 @@
-/** Where setup makes a server listen that has listened only on loopback. Spec: FOUND-16 */
+/** What setup opens: where a server listens that has listened only on loopback, and who may replicate. Spec: FOUND-16 */
 import { lookup } from "node:dns/promises";
 import { networkInterfaces } from "node:os";
-import { isLoopbackAddress } from "../../os/networks.ts";
+import { findNetwork, isLoopbackAddress } from "../../os/networks.ts";
 import { buildRestartTask, getServerUnit, type Plan, systemctl } from "./changes.ts";
 import type { Host } from "./host.ts";
 import type { FoundServer, ListenLine } from "./server.ts";
@@ -47,3 +47,15 @@ export async function offerNarrowing(host: Host, own: ListenLine | null, address
   const why = `The server listens on every address of this host. If no client needs another than ${address}, change that line of ${own.path} as follows, and run \`rex restart --rolling --pending\``;
   return [{ why, lines: [line], isAdvice: true }];
 }
+
+/** Returns `--allow` as MariaDB and MySQL take it. A container's network is private, and its address changes with each start. */
+export function chooseNetworks(host: Host, allow: readonly string[] | undefined, address: string): readonly string[] {
+  if (allow === undefined) return host.container ? ["all"] : [];
+  return allow.flatMap((network) => (network === "samenet" ? (findNetwork(address) ?? []) : network));
+}
+
+export const OFFER_MEMBERS_ONLY: Task = {
+  why: "Hosts that are no members can replicate if they have the password of interrex. If none needs to, run",
+  lines: ["rex agent setup --allow members --apply"],
+  isAdvice: true,
+};

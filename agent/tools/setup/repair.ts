@@ -11,6 +11,7 @@ import type { AccountLogin, FoundServer, SetupOptions } from "./server.ts";
 import { getSoftware } from "./software.ts";
 import type { Task } from "./tasks.ts";
 import { fetchHostView } from "./trial.ts";
+import { chooseNetworks, OFFER_MEMBERS_ONLY } from "./listening.ts";
 
 const user = DEFAULT_REPLICATION_USER;
 
@@ -41,14 +42,19 @@ export async function planRepairs(
   const stored = software.passwordFor(withFile, { user, given: null, server });
   const given = view?.replicationPassword;
   const original = given === undefined ? stored : software.passwordFor(found, { user, given, server });
+  const allow = chooseNetworks(host, options.allow, server.host);
   const planAccount = (password: string, existing?: AccountLogin["existing"]) =>
-    isOpen ? software.makeAccount(found, { name: user, password, existing }) : null;
+    isOpen ? software.makeAccount(found, { name: user, password, existing, allow }) : null;
   const isFit = async (password: string) => password !== "" && (await planAccount(password))?.length === 0;
   // The operator's own account may have the same name, but it has neither setup's block nor the coordinator's password.
   const hasBlock = getBlockLines(text ?? "", LOGIN_BLOCK).length > 0;
   if (!hasBlock && !(given !== undefined && (stored === "" ? await isFit(original) : stored === original)))
     return { changes, tasks };
   changes.push(...(await software.repairFiles(host, found, { table, view })));
+  if (options.allow && role === "primary" && isOpen && view)
+    changes.push(...((await software.allowAccount?.(found, { allow, view })) ?? []));
+  if (!options.allow && isOpen && !host.container && (await software.admitsOthers(host, found)))
+    tasks.push(OFFER_MEMBERS_ONLY);
   const isReset = options.isAccountReset === true;
   // A password that works stays, because it may be the operator's choice, or the other one of a rotation.
   if (given === undefined || (!isReset && stored !== "" && (!isOpen || (await isFit(stored)))))

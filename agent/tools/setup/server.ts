@@ -162,6 +162,10 @@ export interface Software {
   certify: (host: Host, found: FoundServer) => Promise<Change[]>;
   /** Plans to create or correct the replication account. Returns no change if the account is already correct. */
   makeAccount: (found: FoundServer, login: AccountLogin) => Promise<Change[]>;
+  /** Whether setup's replication login is open to more than the members, as it was by default before 0.8.0. */
+  admitsOthers: (host: Host, found: FoundServer) => Promise<boolean>;
+  /** Plans `--allow` on the primary, for an engine whose accounts say from where they may log in. */
+  allowAccount?: (found: FoundServer, wanted: { allow: readonly string[]; view: HostView }) => Promise<Change[]>;
   storePassword: (host: Host, found: FoundServer, login: { file: string; name: string; password: string }) => Change[];
   /** Plans how this host, which is about to become a copy of the primary, adopts the primary's configuration. */
   adopt: (host: Host, found: FoundServer, input: AdoptionInput) => Promise<Adoption>;
@@ -299,4 +303,6 @@ export interface AccountLogin {
   password: string;
   /** An account that exists gets `password`, unless this is `keep`. With `reset` it also loses its `REQUIRE`. */
   existing?: "keep" | "reset" | undefined;
+  /** MariaDB and MySQL: the networks from which a new account may log in, besides the members. */
+  allow?: readonly string[];
 }

@@ -29,7 +29,8 @@ interface Programs {
 }
 
 const ID_SQL = "SELECT CAST(id AS CHAR) AS id FROM interrex.service";
-const ACCOUNT = "interrex@'%'";
+const HOST = "'127.0.0.0/255.0.0.0'";
+const ACCOUNT = `'interrex'@${HOST}`;
 
 async function endStreams({ server }: Site<Server>): Promise<void> {
   const streams = await server.sql(
@@ -169,7 +170,7 @@ export function testRepairs(pair: JoinedPair<Server>, { isMysql, old, client, du
 
   test("the agent restores the revoked privilege of a member's replication account without setup", async () => {
     const [primary, { name }] = await pair.untilHealthy();
-    await primary.server.sql("SET sql_log_bin = 0", `REVOKE REPLICATION SLAVE ON *.* FROM 'interrex.${name}'@'%'`);
+    await primary.server.sql("SET sql_log_bin = 0", `REVOKE REPLICATION SLAVE ON *.* FROM 'interrex.${name}'@${HOST}`);
     await endStreams(primary);
     await write(primary);
     await expectData();

@@ -1,6 +1,7 @@
 /** What a new installation shows to the network, which the test records at the hosts' bridge. Spec: TLS-8, TLS-9, FOUND-16 */
 import { expect, test } from "vitest";
 import { installMysql, installMysqlClients } from "../../support/harness/hosts/mysql.ts";
+import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { MARKER } from "../../support/harness/marker.ts";
 import type { Engine } from "./company.ts";
 import { onHosts } from "./story.ts";
@@ -86,20 +87,52 @@ export function testWire(engine: Engine): void {
       expect(await app1.type(`! true < /dev/tcp/${SECOND_ADDRESS}/${port}`)).toContain("refused");
     });
 
-    test.for(isPostgres ? [engine] : [])(
-      "a host that is no member cannot replicate, even with the password",
-      async () => {
-        const { app1, db1, db2 } = get().at;
-        const password = (await db1.type("grep -oP ':interrex:\\K.*' ~postgres/.pgpass")).trim();
-        const login = `PGPASSWORD=${password} psql 'host=${db2.address} user=interrex replication=true' -c IDENTIFY_SYSTEM`;
-        expect(await db1.type(login)).toContain("systemid");
-        expect(await app1.type(`! ${login}`)).toContain("no pg_hba.conf entry");
-      },
-    );
+    /** Returns a command that logs in to `server` with the replication account and its password. */
+    async function buildLogin(server: Machine): Promise<string> {
+      const file = isPostgres ? "':interrex:\\K.*' ~postgres/.pgpass" : "'password = \\K.*' /etc/interrex/passwords";
+      const password = (await server.type(`grep -oP ${file}`)).trim();
+      return isPostgres
+        ? `PGPASSWORD=${password} psql 'host=${server.address} user=interrex replication=true' -c IDENTIFY_SYSTEM`
+        : `MYSQL_PWD=${password} ${engine} -h ${server.address} -u interrex -e 'SELECT 1 AS systemid'`;
+    }
+    const REFUSAL = isPostgres ? "no pg_hba.conf entry" : /Access denied|Plugin '\w+' is not loaded/;
+
+    test("a host that is no member cannot replicate, even with the password", async () => {
+      const { app1, db1, db2 } = get().at;
+      for (const [member, server] of [
+        [db1, db2],
+        [db2, db1],
+      ] as const) {
+        const login = await buildLogin(server);
+        expect(await member.type(login)).toContain("systemid");
+        expect(await app1.type(`! ${login}`)).toMatch(REFUSAL);
+      }
+    });
+
+    test("--allow admits it, and the command that setup then offers shuts it out again, under writes", async () => {
+      const company = get();
+      const { primary, replica } = await company.settled();
+      const login = await buildLogin(primary);
+      await primary.type(`rex agent setup --allow ${isPostgres ? "samenet" : "all"} --apply`);
+      await company.shows(company.at.app1, login, /systemid/);
+      const [offer = ""] = /rex agent setup --allow \w+ --apply/.exec(await primary.type("rex agent setup")) ?? [];
+      await company.losesNothing("the narrowing", async () => {
+        expect(await primary.type(offer)).not.toContain("Left to you");
+        await company.shows(company.at.app1, `${login} 2>&1 || true`, new RegExp(REFUSAL));
+        expect(await replica.type(login)).toContain("systemid");
+        expect(await primary.type("rex agent setup")).not.toContain("--allow");
+        await company.rex("switch");
+      });
+      await primary.type(`rex agent setup --allow ${company.at.app1.address} --apply`);
+      const { primary: next } = await company.settled();
+      await next.type(`rex agent setup --allow ${company.at.app1.address} --apply`);
+      await company.shows(company.at.app1, await buildLogin(next), /systemid/);
+    }, 600_000);
 
     test("a member that has lost its address is moved by setup, and can become the primary", async () => {
       const company = get();
-      const { replica } = await company.settled();
+      const { primary, replica } = await company.settled();
+      const former = replica.address;
       await company.losesNothing("a new address", async () => {
         await replica.moveTo(NEW_ADDRESS);
         await replica.type(`rex agent setup --address ${NEW_ADDRESS} --apply`);
@@ -107,6 +140,11 @@ export function testWire(engine: Engine): void {
         await company.rex("switch");
       });
       expect((await company.settled()).primary).toBe(replica);
+      const admitted = isPostgres
+        ? "cat /etc/postgresql/17/main/pg_hba.conf"
+        : `${asRoot} 'SELECT host FROM mysql.user'`;
+      for (const host of [primary, replica])
+        await company.shows(host, `${admitted} | grep -cF ${former} || true`, /^0$/m);
     }, 600_000);
   };
   onHosts(`what ${engine} shows to the network`, engine, declare, { only: ["mon1", "db1", "db2", "app1"] });

@@ -13,7 +13,7 @@ export type Row = Record<string, unknown>;
 
 export interface ConnectionTarget {
   /** A Unix socket, or the host and port of another server. */
-  at: { socketPath: string } | { host: string; port: number };
+  at: { socketPath: string } | { host: string; port: number; localAddress?: string };
   user: string;
   /** Called at each login, so that a changed password takes effect without a restart. */
   password: () => string;

@@ -9,7 +9,7 @@
 import { crc32 } from "node:zlib";
 import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { Refusal } from "../../refusal.ts";
-import { getErrorCode, quoteString, columnText } from "../connection/connection.ts";
+import { getErrorCode, quoteString, columnText, type QueryFn } from "../connection/connection.ts";
 import { runQuery, type Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
 import type { SemiSyncDialect } from "./semi-sync.ts";
@@ -54,7 +54,7 @@ export function isAcknowledgerSql(column: string, replicationUser: string): stri
 }
 
 /** An account, as it appears in `mysql.user`. */
-interface AcknowledgerAccount {
+export interface Account {
   user: string;
   host: string;
 }
@@ -72,7 +72,7 @@ export function memberAccountNames({ options, semiSync }: AccountContext, member
 /** Creates or updates the account of each of these members, with the password and all options of the common account. */
 export async function createMemberAccounts(context: AccountContext, members: readonly string[]): Promise<void> {
   const { replicationUser } = context.options;
-  const accounts = await listReplicationAccounts(context);
+  const accounts = await listAccounts(context);
   const common = accounts.filter(({ user }) => user === replicationUser);
   const statements: string[] = [];
   for (const { host } of common) {
@@ -100,7 +100,7 @@ export async function refreshMemberAccounts(context: AccountContext): Promise<vo
 
 /** Lists the member accounts that exist on the server. */
 export async function listMemberAccounts(context: AccountContext): Promise<string[]> {
-  return (await listReplicationAccounts(context))
+  return (await listAccounts(context))
     .map(({ user }) => user)
     .filter((user) => user !== context.options.replicationUser);
 }
@@ -111,7 +111,7 @@ export async function listMemberAccounts(context: AccountContext): Promise<strin
  */
 export async function dropOtherAccounts(context: AccountContext, members: readonly string[]): Promise<void> {
   const named = new Set([context.options.replicationUser, ...memberAccountNames(context, members)]);
-  const others = (await listReplicationAccounts(context)).filter(({ user }) => !named.has(user));
+  const others = (await listAccounts(context)).filter(({ user }) => !named.has(user));
   const statements = others.map((account) => `DROP USER IF EXISTS ${quotedName(account)}`);
   await runUnlogged(context, statements);
   while ((await terminateAcknowledgerStreams(context, named)) > 0);
@@ -133,10 +133,16 @@ export async function listAcknowledgerStreams(control: Control): Promise<{ id: n
   return rows.map((row) => ({ id: Number(row["id"]), user: columnText(row["user"]) }));
 }
 
-async function listReplicationAccounts(control: Control): Promise<(AcknowledgerAccount & { mayReplicate: boolean })[]> {
-  const { replicationUser } = control.options;
-  const rows = await runQuery(
-    control,
+function listAccounts(control: Control): ReturnType<typeof listReplicationAccounts> {
+  return listReplicationAccounts((sql) => runQuery(control, sql), control.options.replicationUser);
+}
+
+/** Lists the rows of the common account and of the members' own. */
+export async function listReplicationAccounts(
+  query: QueryFn,
+  replicationUser: string,
+): Promise<(Account & { mayReplicate: boolean })[]> {
+  const rows = await query(
     `SELECT user AS user, host AS host, repl_slave_priv AS may FROM mysql.user WHERE user = ${quoteString(replicationUser)} OR ${isAcknowledgerSql("user", replicationUser)}`,
   );
   return rows.map((row) => ({
@@ -147,7 +153,7 @@ async function listReplicationAccounts(control: Control): Promise<(AcknowledgerA
 }
 
 /** Returns the account's CREATE USER statement, or the empty string if the account does not exist. */
-async function showCreateUser(control: Control, account: AcknowledgerAccount): Promise<string> {
+async function showCreateUser(control: Control, account: Account): Promise<string> {
   try {
     const [row = {}] = await runQuery(control, `SHOW CREATE USER ${quotedName(account)}`);
     return columnText(Object.values(row)[0]);
@@ -161,7 +167,7 @@ async function showCreateUser(control: Control, account: AcknowledgerAccount): P
  * Runs the statements with `sql_log_bin = 0`, because each server has its own set of member accounts. Fails with
  * `session-lost`.
  */
-async function runUnlogged(context: AccountContext, statements: readonly string[]): Promise<void> {
+export async function runUnlogged(context: AccountContext, statements: readonly string[]): Promise<void> {
   if (statements.length === 0) return;
   const { connection, semiSync } = context;
   context.onChange?.();
@@ -184,6 +190,6 @@ function formatUserPart(user: string): string {
   return `\`${user}\`@`;
 }
 
-function quotedName({ user, host }: AcknowledgerAccount): string {
+export function quotedName({ user, host }: Account): string {
   return `${quoteString(user)}@${quoteString(host)}`;
 }

@@ -23,6 +23,7 @@ import { selectTlsOptions } from "../connection/tls.ts";
 import type { BinlogOptions } from "../options.ts";
 import { killSession } from "../server/sessions.ts";
 import { isAcknowledgerSql } from "./acknowledgers.ts";
+import { findModelRoute, withoutCopies } from "./address-accounts.ts";
 import { tryLogins } from "./login.ts";
 import { localTarget } from "../connection/targets.ts";
 
@@ -55,10 +56,12 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
   const toServerPassword = isMysql ? mysqlPassword : (password: string) => password;
   const own = localTarget(options, isMysql);
   const query = (sql: string) => withConnection(own, (connection) => connection.query(sql, TIMEOUT_MS));
-  const listAccounts = () =>
-    query(
+  const listAccounts = async () => {
+    const rows = await query(
       `SELECT host AS host, ${isMysql ? "''" : "authentication_string"} AS hash FROM mysql.user WHERE user = '${DEFAULT_REPLICATION_USER}'`,
     );
+    return withoutCopies(rows.map((row) => ({ host: columnText(row["host"]), hash: columnText(row["hash"]) })));
+  };
   const isAccepted = async (target: Pick<ConnectionTarget, "at" | "tls" | "guard">, password: string) => {
     const { trial } = await tryLogins(
       [{ ...target, user: DEFAULT_REPLICATION_USER, password: () => toServerPassword(password), takesKey: isMysql }],
@@ -117,7 +120,7 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
       const isWritable = !isEnabled(row?.["value"]);
       if (found.length === 0 || user === DEFAULT_REPLICATION_USER) return { isWritable, hasPassword: null };
       if (!isMysql) return { isWritable, hasPassword: hasHash(found, password) };
-      const hasPassword = await isAccepted({ at: own.at }, password);
+      const hasPassword = await isAccepted(await findModelRoute(query), password);
       if (hasPassword === null) throw new Error(`the server does not let ${DEFAULT_REPLICATION_USER} try its password`);
       return { isWritable, hasPassword };
     },

@@ -21,8 +21,8 @@ const LOGIN_TIMEOUT_MS = 1_000;
  * plugin chosen at random, which may not be loaded.
  */
 export const PLUGIN_NOT_LOADED = 1_524;
-/** The account does not exist, has another password, or is locked (MariaDB's number, and MySQL's). */
-const LOGIN_REFUSED = new Set<unknown>([1_045, 1_698, 4_151, 3_118, PLUGIN_NOT_LOADED]);
+/** No account is for this host, or this one does not exist, has another password, or is locked (MariaDB's number, and MySQL's). */
+const LOGIN_REFUSED = new Set<unknown>([1_130, 1_045, 1_698, 4_151, 3_118, PLUGIN_NOT_LOADED]);
 
 /** An account, its password from the password file, and the result of a test login at the upstream. */
 export interface Login {

@@ -12,21 +12,11 @@ import { findSettingValue, readSettingsFiles } from "../files/setting-files.ts";
 import { findRunningPostmaster } from "../host/postmaster.ts";
 import { type Change, readIfExistsForSetup } from "../../../os/file-changes.ts";
 import { isLoopbackAddress, findNetwork } from "../../../os/networks.ts";
+import type { Admissions } from "../../engine.ts";
 
 /** The titles of the block that setup writes, and of the block that this file writes. */
 export const REPLICA_RULES_TITLE = "replicas, and their rewind";
 const TITLE = "members in other networks";
-
-/** Each other member's address; null while it is not known. */
-export type MemberAddresses = ReadonlyMap<string, string | null>;
-
-/** What is known of the other members' addresses. */
-export interface Admissions {
-  /** Null if it is not known which members there are. No line is then removed. */
-  members: MemberAddresses | null;
-  /** The address from which a member's connections arrive. Behind NAT, or on a host with several, it is another. */
-  sources?: ReadonlyMap<string, string>;
-}
 
 const OUTGOING = ", outgoing";
 

@@ -1,4 +1,7 @@
 /** Creates or corrects the replication account of a MariaDB or MySQL primary. Spec: FOUND-15 */
+import { isIPv4 } from "node:net";
+import { quotedName } from "../../../engine/binlog/replication/acknowledgers.ts";
+import { MODEL_HOST, withoutCopies } from "../../../engine/binlog/replication/address-accounts.ts";
 import { columnText, quoteString, type Row } from "../../../engine/binlog/connection/connection.ts";
 import { readSemiSyncStatus } from "../../../engine/binlog/replication/semi-sync.ts";
 import { Deadline, isTimeout } from "../../../os/deadline.ts";
@@ -14,12 +17,16 @@ const POLL_INTERVAL_MS = 200;
 export async function makeAccount(
   { accounts, checks }: SetupDialect,
   facts: ServerFacts,
-  { name, password, existing }: AccountLogin,
+  { name, password, existing, allow = [] }: AccountLogin,
 ): Promise<Change[]> {
   const isKept = existing === "keep";
-  if (existing !== "reset" && (await accounts.isFit(facts, { name, password: isKept ? null : password }))) return [];
   const own = await findOwnAccounts(facts, name);
-  const names = (own.length > 0 ? own : [{ host: "%" }]).map(({ host }) => `${name}@${quoteString(columnText(host))}`);
+  const host = own.find((row) => row.host === MODEL_HOST)?.host ?? null;
+  if (existing !== "reset" && (await accounts.isFit(facts, { name, host, password: isKept ? null : password })))
+    return [];
+  const names = (own.length > 0 ? own.map((row) => row.host) : listHosts(allow)).map((each) =>
+    quotedName({ user: name, host: each }),
+  );
   const identify = (row?: Row) => (isKept && row ? identifyAsBefore(row) : accounts.identify(password));
   const identified = names.map((account, index) => `${account} ${identify(own[index])}`).join(", ");
   // These statements succeed on a replica too, whatever it has of the account.
@@ -45,20 +52,36 @@ export async function makeAccount(
   return [{ what, details: [], apply }];
 }
 
+/** Returns the hosts of the account's rows. The agents add the members' addresses to the model. Spec: HOSTS-4 */
+export function listHosts(allow: readonly string[]): string[] {
+  const toPattern = (network: string): string => {
+    const [address = "", bits] = network.split("/");
+    if (!isIPv4(address))
+      throw new SetupError([`--allow ${network}: MariaDB and MySQL take only IPv4 networks, such as 10.0.0.0/16`]);
+    const mask = [24, 16, 8, 0].map((shift) => ((2 ** 32 - 2 ** (32 - Number(bits))) >>> shift) & 255);
+    return `${address
+      .split(".")
+      .map((byte, index) => Number(byte) & (mask[index] ?? 0))
+      .join(".")}/${mask.join(".")}`;
+  };
+  if (allow.includes("all") || allow.includes("0.0.0.0/0")) return ["%"];
+  return [...new Set([MODEL_HOST, ...allow.filter((network) => network !== "samehost").map(toPattern)])];
+}
+
 /**
  * Returns the rows of setup's account, if that exists. The operator may have restricted it to the members' network.
  * Any other account with this name is the operator's.
  */
-async function findOwnAccounts(facts: ServerFacts, name: string): Promise<Row[]> {
-  const sql = `SELECT host AS host, plugin AS plugin, HEX(authentication_string) AS hash FROM mysql.user
-    WHERE user = '${name}' AND host <> 'localhost' AND (host = '%' OR Repl_slave_priv = 'Y')`;
-  const rows = await queryAsAdmin(facts, sql);
-  const everywhere = rows.filter(({ host }) => columnText(host) === "%");
-  return everywhere.length > 0 ? everywhere : rows;
+export async function findOwnAccounts(facts: ServerFacts, name: string): Promise<(Row & { host: string })[]> {
+  const sql = `SELECT host AS host, plugin AS plugin, HEX(authentication_string) AS hash, ssl_type AS requires FROM mysql.user
+    WHERE user = '${name}' AND host <> 'localhost' AND (host IN ('%', '${MODEL_HOST}') OR Repl_slave_priv = 'Y')`;
+  const rows = (await queryAsAdmin(facts, sql)).map((row) => Object.assign(row, { host: columnText(row["host"]) }));
+  const everywhere = rows.filter(({ host }) => host === "%" || host === MODEL_HOST);
+  return everywhere.some(({ host }) => host === "%") ? everywhere : withoutCopies(rows);
 }
 
 /** Only setting a password ends its expiry. MySQL's hashes with `$` are binary, and MariaDB accepts no hexadecimal one. */
-function identifyAsBefore({ plugin, hash }: Row): string {
+export function identifyAsBefore({ plugin, hash }: Row): string {
   const text = Buffer.from(columnText(hash), "hex").toString();
   return `IDENTIFIED WITH ${columnText(plugin)} AS ${text.startsWith("$") ? `0x${columnText(hash)}` : quoteString(text)}`;
 }

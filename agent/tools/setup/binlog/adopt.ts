@@ -19,6 +19,7 @@ import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts"
 import { putFile, SetupError, readIfExistsForSetup } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 import { CERTIFICATE_FILE } from "../../../engine/server-key.ts";
+import { readInstalledVersion } from "./find.ts";
 
 /**
  * The option file for the primary's options. The server reads option files in the order of their names. This name sorts
@@ -96,10 +97,7 @@ export async function adopt(
   const managed = primary.managed.filter(isAdopted);
   const plugins = own.get("plugin_dir") ?? running["plugin_dir"] ?? primary.running["plugin_dir"] ?? "";
   const libraries = checkLibraries(host, input, (name) => existsSync(join(plugins, name)));
-  const { stdout } = await host.run(join(found.server.binDirectory ?? "", dialect.program), [
-    "--no-defaults",
-    "--version",
-  ]);
+  const version = await readInstalledVersion(dialect, host, found.server);
   const write = async (): Promise<void> => {
     const content = [...HEADER, `[${dialect.program}]`, ...options.map(formatLooseOption), ""].join("\n");
     // The file may hold passwords, so others must not read it.
@@ -114,7 +112,7 @@ export async function adopt(
   };
   return {
     blockers: [
-      ...checkVersionSeries(input, /Ver (\d+\.\d+)/.exec(stdout)?.[1]),
+      ...checkVersionSeries(input, /^\d+\.\d+/.exec(version)?.[0]),
       ...(keepsAll ? [] : libraries),
       ...checkMemory(input, "innodb_buffer_pool_size"),
       ...checkDataFormat(dialect, input, own),

@@ -1,5 +1,4 @@
 /** Plans the changes that a MariaDB or MySQL server needs so that any member can replicate from any other. */
-import { join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
@@ -19,9 +18,9 @@ import { listensOnlyLocally, liveChanges, liveSettings, unsupported } from "./re
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
 import { SetupError, type Change } from "../../../os/file-changes.ts";
 import { isLoopbackAddress } from "../../../os/networks.ts";
-import { readServerOptions } from "./find.ts";
+import { readInstalledVersion, readServerOptions } from "./find.ts";
 import { formatTasks } from "../tasks.ts";
-import { chooseListening } from "../listening.ts";
+import { chooseListening, chooseNetworks } from "../listening.ts";
 
 /** The accounts that the servers and their packages create. */
 const BUILT_IN_ACCOUNTS =
@@ -103,13 +102,13 @@ function computeServerId({ engine }: SetupDialect, member: string, streamTag: st
 
 /** MariaDB takes a list of addresses only from 10.11 on. */
 async function buildListenLine(
-  { engine, program }: SetupDialect,
+  dialect: SetupDialect,
   host: Host,
   { server }: FoundServer,
   address: string,
 ): Promise<string> {
-  const { stdout } = await host.run(join(server.binDirectory ?? "", program), ["--no-defaults", "--version"]);
-  const takesList = engine === "mysql" || !/Ver 10\.(?:\d|10)\./.test(stdout);
+  const takesList =
+    dialect.engine === "mysql" || !/^10\.(?:\d|10)\./.test(await readInstalledVersion(dialect, host, server));
   return `bind-address = ${(takesList && (await chooseListening(host, address))?.replace("localhost", "127.0.0.1")) || "0.0.0.0"}`;
 }
 
@@ -199,14 +198,16 @@ async function arrangeLogin(
   dialect: SetupDialect,
   host: Host,
   { facts }: FoundServer,
-  { login, isPrimary }: Arrangement,
+  { login, isPrimary, allow, address }: Arrangement,
 ): Promise<Omit<Arranged, "tasks">> {
   if (login === null) return { changes: [], options: {} };
   const [name, password] = [login.name, dialect.derivePassword(login.password)];
   return {
     changes: [
       ...storePassword({ file: passwordsFile(host), name, password }),
-      ...(isPrimary ? await makeAccount(dialect, facts, { name, password }) : []),
+      ...(isPrimary
+        ? await makeAccount(dialect, facts, { name, password, allow: chooseNetworks(host, allow, address) })
+        : []),
     ],
     options: { replicationUser: name, passwordFile: passwordsFile(host) },
   };

@@ -9,7 +9,7 @@ import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { queryAsAdmin } from "./administrator.ts";
 import type { SetupDialect } from "./dialect.ts";
-import { readServerOptions } from "./find.ts";
+import { readInstalledVersion, readServerOptions } from "./find.ts";
 import { CERTIFICATE_FILE } from "../../../engine/server-key.ts";
 
 /** The name sorts early, so that a certificate in one of the operator's files wins. */
@@ -32,12 +32,7 @@ export async function planCertificate(dialect: SetupDialect, host: Host, found: 
 }
 
 /** By default MySQL does, and MariaDB from 11.4 on. */
-async function makesItsOwn(
-  { engine, program }: SetupDialect,
-  host: Host,
-  { server, facts }: FoundServer,
-): Promise<boolean> {
+async function makesItsOwn(dialect: SetupDialect, host: Host, { server, facts }: FoundServer): Promise<boolean> {
   if (facts.role !== "down" && facts.queryError === null) return hasTls((sql) => queryAsAdmin(facts, sql));
-  const { stdout } = await host.run(join(server.binDirectory ?? "", program), ["--no-defaults", "--version"]);
-  return engine === "mysql" || verifiesByPassword(/Ver (\S+)/.exec(stdout)?.[1] ?? "");
+  return dialect.engine === "mysql" || verifiesByPassword(await readInstalledVersion(dialect, host, server));
 }

@@ -25,8 +25,11 @@ export interface SetupDialect {
     /** The table of accounts, and the SQL condition for accounts that require TLS. */
     table: string;
     needsTls: string;
-    /** Whether the replication account has this password (any, if null) and its privileges, and is neither locked nor to expire. */
-    isFit: (facts: ServerFacts, login: { name: string; password: string | null }) => Promise<boolean>;
+    /** Whether the replication account has this password (any, if null) and its privileges, and is neither locked nor to expire. Without `host`, any of its rows counts. */
+    isFit: (
+      facts: ServerFacts,
+      login: { name: string; host: string | null; password: string | null },
+    ) => Promise<boolean>;
     /** Builds the `IDENTIFIED` clause for a password. */
     identify: (password: string) => string;
   };

@@ -105,3 +105,13 @@ async function readOptionFiles(host: Host, program: string, defaultsFile: string
 function commandLine(pid: number): string {
   return readFileSync(`/proc/${pid}/cmdline`, "utf8").replaceAll("\0", " ");
 }
+
+/** Returns the version of the installed program, such as `10.11.6-MariaDB`, or the empty string if it does not say. */
+export async function readInstalledVersion(
+  { program }: SetupDialect,
+  host: Host,
+  server: LocalServer,
+): Promise<string> {
+  const { stdout } = await host.run(join(server.binDirectory ?? "", program), ["--no-defaults", "--version"]);
+  return /Ver (\S+)/.exec(stdout)?.[1] ?? "";
+}

@@ -6,6 +6,7 @@ import { MARIADB_CHECKS } from "../../../engine/mariadb/check.ts";
 import { RESTORATION_SQL } from "../../../engine/mariadb/exemptions.ts";
 import { REQUIRED_SETTINGS } from "../../../engine/mariadb/start.ts";
 import { nativeHash } from "../../../engine/binlog/replication/login-password.ts";
+import type { SetupDialect } from "./dialect.ts";
 
 /**
  * Lets a server purge its binary logs although no replica is connected to it. From 11.4 on, it would otherwise keep
@@ -51,9 +52,9 @@ export const MARIADB: Software = softwareFor({
 
 async function isFit(
   facts: ServerFacts,
-  { name, password }: { name: string; password: string | null },
+  { name, host, password }: Parameters<SetupDialect["accounts"]["isFit"]>[1],
 ): Promise<boolean> {
-  const sql = `SELECT 1 FROM mysql.user JOIN mysql.global_priv USING (user, host) WHERE user = '${name}'
+  const sql = `SELECT 1 FROM mysql.user JOIN mysql.global_priv USING (user, host) WHERE user = '${name}' AND host LIKE '${host ?? "%"}'
     ${password === null ? "" : `AND authentication_string = '${nativeHash(password)}'`} AND repl_slave_priv = 'Y' AND password_expired = 'N'
     AND priv NOT RLIKE '"account_locked": ?true|"password_lifetime": ?[1-9]'`;
   return (await queryAsAdmin(facts, sql)).length > 0;

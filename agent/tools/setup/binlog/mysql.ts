@@ -3,11 +3,11 @@ import { existsSync } from "node:fs";
 import type { Host } from "../host.ts";
 import type { Arrangement, ServerFacts, Software } from "../server.ts";
 import { quoteString, type Row } from "../../../engine/binlog/connection/connection.ts";
-import { getSocketPath } from "../../../engine/binlog/options.ts";
+import { findModelRoute, MODEL_HOST } from "../../../engine/binlog/replication/address-accounts.ts";
 import { tryLogins } from "../../../engine/binlog/replication/login.ts";
 import { getChannelName, forChannel } from "../../../engine/binlog/replication/status.ts";
 import { queryAsAdmin, formatClientCommand } from "./administrator.ts";
-import type { DialectArrangement, GlobalVariables } from "./dialect.ts";
+import type { DialectArrangement, GlobalVariables, SetupDialect } from "./dialect.ts";
 import { softwareFor } from "./software.ts";
 import { MYSQL_CHECKS } from "../../../engine/mysql/check.ts";
 import { queryTimeline } from "../../../engine/mysql/gtid.ts";
@@ -82,14 +82,19 @@ function autoPositionTasks(replica: Row | undefined, formatCommand: FormatComman
 
 async function isFit(
   facts: ServerFacts,
-  { name, password }: { name: string; password: string | null },
+  { name, host, password }: Parameters<SetupDialect["accounts"]["isFit"]>[1],
 ): Promise<boolean> {
-  const sql = `SELECT host = '%' AND ssl_type = '' AS can_try FROM mysql.user JOIN mysql.global_grants USING (user, host) WHERE user = ${quoteString(name)}
+  const sql = `SELECT host IN ('%', '${MODEL_HOST}') AND ssl_type = '' AS can_try FROM mysql.user JOIN mysql.global_grants USING (user, host) WHERE user = ${quoteString(name)} AND host LIKE '${host ?? "%"}'
     AND priv = 'BACKUP_ADMIN' AND repl_slave_priv = 'Y' AND account_locked = 'N' AND password_expired = 'N' AND NOT IFNULL(password_lifetime, 0)`;
   const rows = await queryAsAdmin(facts, sql);
-  // Only a login can test the password, and an account that is restricted to a network or to TLS cannot use the socket.
+  // Only a login can test the password, and an account that is restricted to a network or to a certificate cannot be tried here.
   if (password === null || !rows.some(({ can_try }) => Number(can_try) === 1)) return rows.length > 0;
-  const login = { at: { socketPath: getSocketPath(facts) }, user: name, password: () => password };
+  const login = {
+    ...(await findModelRoute((each) => queryAsAdmin(facts, each))),
+    user: name,
+    password: () => password,
+    takesKey: true,
+  };
   return (await tryLogins([login], LOGIN_TIMEOUT_MS)).trial === "accepted";
 }
 

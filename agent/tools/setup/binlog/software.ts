@@ -23,6 +23,7 @@ import { restrictSocket, hasOwnDirectory, unrestrictSocket } from "./socket.ts";
 import { deleteFile, type Change, hostPath } from "../../../os/file-changes.ts";
 import type { EngineCheck } from "../../../engine/requirements.ts";
 import { planCertificate } from "./certificate.ts";
+import { isOpenToAll, planAllow } from "./allow.ts";
 
 /** The files that the agent keeps in the data directory. */
 const AGENT_DATA_FILES = ["interrex.json", "interrex-init.sql"];
@@ -72,6 +73,8 @@ export function softwareFor(dialect: SetupDialect): Software {
     passwordFor: ({ facts }, { user, given }) =>
       given === null ? readPassword(facts.passwordFile, user) : dialect.derivePassword(given),
     admit: () => [],
+    admitsOthers: async (_host, { facts }) => facts.role === "primary" && isOpenToAll(facts),
+    allowAccount: ({ facts }, wanted) => planAllow(dialect, facts, wanted),
     restrictSocket: async (host, found, isWanted) =>
       hasOwnDirectory(host, found) && (isWanted || (await queryUsage(dialect, found))?.accounts === 0)
         ? restrictSocket(host, found)

@@ -182,6 +182,11 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
   return [...withReload(found, putBlock(files.rules, { title, lines, place: "first" })), ...note];
 }
 
+export async function admitsOthers(host: Host, found: FoundServer): Promise<boolean> {
+  const rules = readIfExistsForSetup(findConfigFiles(host, found)?.rules ?? "") ?? "";
+  return getBlockLines(rules, REPLICA_RULES_TITLE).some((line) => line.includes(" samenet "));
+}
+
 /** Restricts the Unix socket to the administrator, if that locks nobody out or if `isWanted` is set. Spec: KERNEL-5 */
 export async function restrictSocket(host: Host, found: FoundServer, isWanted: boolean): Promise<Change[]> {
   const files = findConfigFiles(host, found);
