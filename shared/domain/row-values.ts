@@ -15,6 +15,8 @@ const BEFORE_DATA = [
   // PostgreSQL, psql and pg_restore.
   String.raw`\b(?:STATEMENT|QUERY|LINE \d+|Command was|was running): |\b[Kk]ey \([^)]*\)=|\brow contains `,
   String.raw`\binvalid input (?:syntax|value) for `,
+  // A verification names the damaged tables, and then quotes a check, which may have run users' functions on their rows.
+  String.raw`\bis damaged in [^]*? \(`,
 ];
 /** Nothing tells where a value ends, so the whole rest of the text goes. */
 const DATA = new RegExp(`(${BEFORE_DATA.join("|")})[^]+`);

@@ -10,6 +10,7 @@ import {
   mkdirSync,
   openSync,
   readdirSync,
+  readFileSync,
   rmSync,
   writeFileSync,
   writeSync,
@@ -20,6 +21,7 @@ import type { Backup } from "#shared/protocol/backups.ts";
 import { readRun } from "../../../agent/member/jobs/runner.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
+import { findMarker, MARKER } from "../../support/harness/marker.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { Story, untilSo } from "./story.ts";
@@ -113,4 +115,38 @@ test("a scheduled verification detects a damaged backup, and restoring a replica
   expect(problems.map(({ code }) => code)).toContain("verification-failed");
   expect(await story.rex("backups")).toContain("done(verification-failed)");
   expect(await story.rex("datasource db2 restore", 1)).toContain("has failed its verification");
+});
+
+// Spec: DATA-1
+test("a value that an index's function raises during a verification stays on its host", async () => {
+  await story.sql(`
+    CREATE FUNCTION compare(a text, b text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+      IF current_setting('session_replication_role') = 'replica' THEN RAISE 'cannot compare % with %', a, b; END IF;
+      RETURN bttextcmp(a, b);
+    END $$;
+    CREATE OPERATOR CLASS by_compare FOR TYPE text USING btree AS OPERATOR 1 <, OPERATOR 3 =, FUNCTION 1 compare(text, text);
+    CREATE TABLE users (email text);
+    CREATE INDEX ON users (email by_compare);
+    INSERT INTO users VALUES ('a${MARKER}'), ('b${MARKER}')`);
+  await story.rex(`datasource ${await story.untilWhole()} backup`);
+  expect(await story.rex("backup verify", 1)).toContain("is damaged in public.users");
+  const { directory } = story.cluster.host((await newest())?.member ?? "").plan;
+  expect(readFileSync(join(directory, "agent.log"), "utf8")).toContain(MARKER);
+  expect(await findMarker(story.cluster)).toEqual([]);
+});
+
+// Spec: DATA-1
+test("a verification fires no event trigger, which could raise a row's value", async () => {
+  await story.sql(`
+    DROP OPERATOR CLASS by_compare USING btree CASCADE;
+    CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
+      RAISE E'the schema is frozen\\n1\\n2\\n3\\n4\\nask %', (SELECT min(email) FROM public.users);
+    END $$;
+    CREATE EVENT TRIGGER frozen ON ddl_command_start EXECUTE FUNCTION refuse();
+    ALTER EVENT TRIGGER frozen ENABLE ALWAYS`);
+  await expect(story.sql("CREATE SCHEMA other")).rejects.toThrow(MARKER);
+  await story.rex(`datasource ${await story.untilWhole()} backup`);
+  const { stdout } = await story.cluster.rex(["backup", "verify"]);
+  expect(await findMarker(story.cluster)).toEqual([]);
+  expect(stdout).toContain("WAS SUCCESSFUL");
 });

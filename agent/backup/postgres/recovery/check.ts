@@ -83,6 +83,8 @@ export async function checkAllDatabases(
   if ((await server.readControlData())("Data page checksum version") === "0")
     job.warn("the cluster has no data checksums, so a changed value goes unnoticed: `pg_checksums --enable` adds them");
   const prepare = [
+    // A trigger that is enabled ALWAYS could refuse the next statements, and quote rows in its error. Spec: DATA-1
+    "UPDATE pg_event_trigger SET evtenabled = 'D'",
     "CREATE SCHEMA interrex_check",
     // The extension is recreated, because the installed one may be of an older version.
     ...extensions.map(
