@@ -1,10 +1,11 @@
 /** `rex diag` on dataservices whose logs, events and configuration hold secrets and rows. */
-import { appendFileSync, readFileSync, statSync } from "node:fs";
+import { appendFileSync, chmodSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
+import { findMarker, MARKER } from "../../support/harness/marker.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -12,12 +13,12 @@ import { POLL_LIMITS, STEP_MS } from "../binlog/watched.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 
 /** With a quote, common words, and a second line that looks like one of the log. */
-const NAME = "Zelda O''Hara has cancer\n2026-01-01 10:00:00 0 [Note] LOG:  Quimby owes 73519";
+const NAME = `${MARKER} Zelda O''Hara has cancer\n2026-01-01 10:00:00 0 [Note] LOG:  Quimby owes 73519`;
 const CARD = "4111111111111111";
-const ROWS = ["Zelda", "Hara", "cancer", "Quimby", "73519", CARD];
+const ROWS = [MARKER, "Zelda", "Hara", "cancer", "Quimby", "73519", CARD];
 const PASSWORD = "Tr0ub4dor";
 
-const BACKUP = `printf 'cannot dump (Zelda, ${CARD}) as admin/${PASSWORD}' >&2; exit 1`;
+const BACKUP = `printf "cannot dump (Zelda, ${CARD}) as admin/${PASSWORD}: Duplicate entry '${MARKER}'" >&2; exit 1`;
 
 describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
   const isPostgres = database === POSTGRES;
@@ -70,9 +71,42 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
     appendFileSync(file, `\n[mysqld]\nloose-vault-login = ${PASSWORD}\nreport_password = ${PASSWORD}\nback_log = 77\n`);
   }
 
-  async function diag(name: string): Promise<{ text: string; told: string }> {
+  /** Returns what the server's log has afterwards. */
+  async function interruptInPostgres(): Promise<string[]> {
+    const run = (...statements: string[]) =>
+      withClient(POSTGRES, { port: cluster.member(host).port, deadlineMs: STEP_MS }, async (client) => {
+        for (const sql of statements) await client.query(sql);
+      });
+    await run("set log_min_duration_statement = 1", `select pg_sleep(0.01),\n'slow ${MARKER}'`);
+    const timedOut = run("set statement_timeout = 200", `select pg_sleep(60),\n'timed out ${MARKER}'`);
+    await expect(timedOut).rejects.toThrow("statement timeout");
+    await expect(run(`select pg_terminate_backend(pg_backend_pid()), 'killed ${MARKER}'`)).rejects.toThrow(/./);
+    // The program's parent is the session's own process.
+    await expect(run(`copy (select\n'crashed ${MARKER}') to program 'kill -9 $PPID'`)).rejects.toThrow(/./);
+    return ["slow", "timed out", "killed", "crashed"].map((how) => `${how} ${MARKER}`);
+  }
+
+  /** Returns what the server's log has afterwards. */
+  async function interruptInBinlogServer(): Promise<string[]> {
+    const member = cluster.member(host);
+    const run = (...statements: string[]) => runAsAgent(member, `USE ${CLIENT}`, "SET sql_log_bin = 0", ...statements);
+    // In a container, both logs often go to the standard error.
+    chmodSync(member.logFile, 0o666);
+    await run(`SET GLOBAL slow_query_log_file = '${member.logFile}'`, "SET GLOBAL slow_query_log = 1");
+    await run("SET long_query_time = 0", `SELECT SLEEP(0.01),\n'slow ${MARKER}'`);
+    const killed = run("SET long_query_time = 0", `KILL /* killed ${MARKER} */ QUERY CONNECTION_ID()`);
+    await expect(killed).rejects.toThrow("interrupted");
+    await run(
+      ...(database === MYSQL ? ["SET GLOBAL super_read_only = 0"] : []),
+      `CREATE EVENT raises ON SCHEDULE AT NOW() DO SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'raised ${MARKER}'`,
+      "SET GLOBAL event_scheduler = ON",
+    );
+    return ["slow", "killed", "raised"].map((how) => `${how} ${MARKER}`);
+  }
+
+  async function diag(name: string, member = host): Promise<{ text: string; told: string }> {
     const file = join(cluster.directory, name);
-    const { configPath, plan } = cluster.host(host);
+    const { configPath, plan } = cluster.host(member);
     const logs = ["--agent-log", join(plan.directory, "agent.log"), "--coordinator-log", coordinatorLog()];
     const ended = await cluster.rex(["diag", file, "--agent-config", configPath, ...logs]);
     expect(ended).toMatchObject({ status: 0, stdout: expect.stringContaining(`WROTE ${file}`) });
@@ -106,7 +140,9 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
   test("the diagnostics file contains the failures, but neither row data nor secrets", async () => {
     const serverLog = readFileSync(cluster.member(host).logFile, "utf8");
     // MariaDB and MySQL cut a long key off.
-    expect((isPostgres ? ROWS : ["Zelda", "cancer", CARD]).filter((each) => !serverLog.includes(each))).toEqual([]);
+    expect((isPostgres ? ROWS : [MARKER, "Zelda", "cancer", CARD]).filter((each) => !serverLog.includes(each))).toEqual(
+      [],
+    );
     const { events } = await cluster.client.events(DATASERVICE, 0);
     for (const source of [JSON.stringify(events), readFileSync(coordinatorLog(), "utf8")])
       expect([CARD, PASSWORD].filter((each) => !source.includes(each))).toEqual([]);
@@ -123,6 +159,23 @@ describe.each([POSTGRES, MARIADB, MYSQL])("$engine", (database) => {
       ? ["database system is ready to accept", "duplicate key value violates", "host sales all 10.9.0.0/16 ldap ?"]
       : ["ready for connections", "Could not execute", "Duplicate entry", "1062"];
     expect(kept.filter((each) => !text.includes(each))).toEqual([]);
+  });
+
+  // Spec: DATA-1
+  test("no value in a slow, killed or failed statement reaches the diagnostics file or the coordinator", async () => {
+    const agentLogs = [...cluster.hosts.values()].map(({ plan }) => join(plan.directory, "agent.log"));
+    expect(agentLogs.map((path) => readFileSync(path, "utf8")).join()).toContain(MARKER);
+    const logged = await (isPostgres ? interruptInPostgres() : interruptInBinlogServer());
+    await until("the statements in the server's log", POLL_LIMITS, () => {
+      const serverLog = readFileSync(cluster.member(host).logFile, "utf8");
+      const missing = logged.filter((each) => !serverLog.includes(each));
+      return missing.length === 0 || notYet(missing.join());
+    });
+    const { text } = await diag("marker.json");
+    expect(text).toContain(isPostgres ? "was terminated by signal" : "Event Scheduler");
+    // The backup may have failed on the other host.
+    await diag("other.json", isPostgres ? "db2" : "db1");
+    expect(await findMarker(cluster)).toEqual([]);
   });
 
   test("without the coordinator, the diagnostics file contains this host's logs and checks, and says what is missing", async () => {
