@@ -14,7 +14,7 @@ const BEFORE_DATA = [
   String.raw`\b(?:DATA |COMPACT |PHYSICAL )?(?:TUPLE|RECORD) ?[(:]|\btuple: `,
   // PostgreSQL, psql and pg_restore.
   String.raw`\b(?:STATEMENT|QUERY|LINE \d+|Command was|was running): |\b[Kk]ey \([^)]*\)=|\brow contains `,
-  String.raw`\binvalid input (?:syntax|value) for `,
+  String.raw`\binvalid input (?:syntax|value) for |\bERROR: +in a function: `,
   // A verification names the damaged tables, and then quotes a check, which may have run users' functions on their rows.
   String.raw`\bis damaged in [^]*? \(`,
 ];

@@ -1,8 +1,9 @@
 /** `upgrade to` with three members, with a primary that is lost for good, and with what it refuses. Spec: UPGRADE-4, UPGRADE-5 */
-import { appendFileSync, cpSync, rmSync, truncateSync } from "node:fs";
+import { appendFileSync, cpSync, readFileSync, rmSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
+import { findMarker, MARKER } from "../../support/harness/marker.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { crashHost, sql } from "../../support/harness/upgradable.ts";
 import { NEW, OLD } from "../../support/harness/upgrade-versions.ts";
@@ -205,5 +206,51 @@ test(
     await expectWhole(running, NEW.major);
     for (const { member, port } of cluster.servers)
       expect(await sql(port, `select pg_read_file('scripts/${member}') as text`)).toEqual([{ text: "clerk\n" }]);
+  },
+);
+
+// Spec: DATA-1
+test(
+  "a value that an index's function raises during a major upgrade stays on its host",
+  TIMEOUT,
+  async ({ ownStage }) => {
+    const { cluster, rex } = await startWriting(ownStage, { count: 2 });
+    const upgrade = () => rex(`upgrade to ${NEW.major}`).catch(String);
+    const raiseIf = (condition: string, label: string) =>
+      sql(
+        cluster.connectorPort,
+        `create or replace function known(email text) returns text immutable language plpgsql as $$ begin
+        if ${condition} then raise '${label} %', email; end if;
+        return email;
+      end $$`,
+      );
+    const expectOnlyOnHost = async (label: string) => {
+      const logs = cluster.servers.flatMap(({ member }) => [
+        cluster.member(member).logFile,
+        join(cluster.host(member).plan.directory, "agent.log"),
+      ]);
+      expect(logs.some((path) => readFileSync(path, "utf8").includes(`${label} ${MARKER}`))).toBe(true);
+      expect(await findMarker(cluster)).toEqual([]);
+    };
+    const isNew = `current_setting('server_version_num')::int >= ${NEW.major}0000`;
+    await sql(cluster.connectorPort, `create table users (email text); insert into users values ('${MARKER}')`);
+
+    // The rehearsal has no rows, but building an index evaluates the constants in its definition.
+    await raiseIf("not exists (select from public.users)", "restored");
+    await sql(cluster.connectorPort, `create index others on users (email) where email <> known('${MARKER}')`);
+    await cluster.untilSettled();
+    expect(await upgrade()).toContain("cannot restore its schema");
+    await expectOnlyOnHost("restored");
+
+    await raiseIf(isNew, "upgraded");
+    await cluster.untilSettled();
+    expect(await upgrade()).toContain("pg_upgrade stops at its first error");
+    await expectOnlyOnHost("upgraded");
+
+    await raiseIf(isNew, "analyzed");
+    await sql(cluster.connectorPort, "drop index others; create index on users (known(email))");
+    await cluster.untilSettled();
+    expect(await upgrade()).toMatch(/ERROR: +P0001/);
+    await expectOnlyOnHost("analyzed");
   },
 );

@@ -52,6 +52,7 @@ test.each([
   "DETAIL:  Failed process was running: SELECT 'a |\nMARKER'",
   "pg_restore: error: could not execute query: ERROR:  no function f | LINE 2:  SELECT f('MARKER') | Command was: CREATE",
   "the restored backup b is damaged in public.users in database app (public.i: cannot compare MARKER): check these",
+  "pg_restore: error: could not execute query: ERROR:  in a function: MARKER | CONTEXT:  PL/pgSQL function f(text)",
 ])("a message is cut before its data: %s", (message) => {
   const cut = withoutRowValues(message);
   expect(cut).not.toContain("MARKER");

@@ -198,7 +198,7 @@ class ScratchClusters {
         PGOPTIONS: settings,
       },
     );
-    const errors = stderr
+    const errors = markFunctionErrors(stderr)
       .split("\n")
       .filter((line) => /ERROR:/.test(line) && !/ERROR: +role .* already exists/.test(line));
     if (errors.length > 0)
@@ -253,7 +253,9 @@ class ScratchClusters {
     const messages = toReportLines(rest).filter((line) => !line.includes(this.#home) && line !== "Failure, exiting");
     const database = /^pg_restore: creating DATABASE (".*")$/m.exec(log ?? "")?.[1];
     const why = `pg_upgrade stops at its first error${database === undefined ? "" : `, in the database ${database}`}`;
-    return [{ why, lines: from >= 0 ? toReportLines(log?.slice(from) ?? "") : [...messages, ...lists] }];
+    return [
+      { why, lines: from >= 0 ? toReportLines(markFunctionErrors(log?.slice(from) ?? "")) : [...messages, ...lists] },
+    ];
   }
 
   async remove(): Promise<void> {
@@ -330,6 +332,11 @@ export function initdbArguments(
 
 function readOrEmpty(path: string): string {
   return existsSync(path) ? readFileSync(path, "utf8") : "";
+}
+
+/** A user's function can raise any text, so polls cut a message after this mark. Spec: DATA-1 */
+function markFunctionErrors(output: string): string {
+  return output.replaceAll(/ERROR: +(?=(?:(?!ERROR: )[^])*^CONTEXT: )/gm, "$&in a function: ");
 }
 
 function toReportLines(text: string): string[] {
