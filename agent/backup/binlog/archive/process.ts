@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 import { commandAs, type RunAs } from "../../../os/account.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { formatLastOutput, run } from "../../../os/programs.ts";
+import { buildRcloneVariables } from "../../bucket.ts";
 import type { ArchiveRound, RoundResult } from "./archiver.ts";
 import type { ArchivedFile, FetchResult, FetchOptions, PruneResult, ReplayPlan, ReplayStart } from "./recovery.ts";
 
@@ -57,8 +58,9 @@ export class ArchiveProcess {
     // The process switches to the server's account only after it has started, because that account may not be able to
     // read the program.
     const args = ["--max-semi-space-size=2", PROGRAM];
+    const forcedEnv = buildRcloneVariables();
     this.#ended = run({
-      command: () => commandAs(null, { path: process.execPath, args, defaultEnv: {}, fileEnv: {}, forcedEnv: {} }),
+      command: () => commandAs(null, { path: process.execPath, args, defaultEnv: {}, fileEnv: {}, forcedEnv }),
       workingDirectory: "/",
       stdin: this.#stdin,
       stdout,
