@@ -3,6 +3,7 @@ import { expect } from "vitest";
 import type { Machine } from "../../../support/harness/hosts/machine.ts";
 import type { Company } from "../company.ts";
 import { run } from "../examples.ts";
+import { installMysqlClients } from "../../../support/harness/hosts/mysql.ts";
 
 const TOKEN = "cat /etc/interrex/token";
 const SECRETS = "/var/lib/interrex-coordinator/secrets.json";
@@ -25,6 +26,7 @@ export async function rotateSecrets(company: Company): Promise<void> {
   await company.shows(mon1, "rex events", /token-revoked by=rotation host=app1/);
   expect((await mon1.run(JOIN, company.findJoinLine("app1"))).output).toContain("cannot join");
 
+  if (company.engine === "mysql") await installMysqlClients(company.hosts);
   const isPostgres = company.engine === "postgres";
   const readPassword = isPostgres
     ? `sed -n 's/^.:.:.:interrex://p' ~postgres/.pgpass`
