@@ -12,6 +12,7 @@ import {
 } from "node:child_process";
 import { channel } from "node:diagnostics_channel";
 import type { Readable, Writable } from "node:stream";
+import { withoutRowValues } from "#shared/domain/row-values.ts";
 import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { Deadline } from "./deadline.ts";
 import { withOomScore, resetPriority } from "./priority.ts";
@@ -195,9 +196,12 @@ export function startProcess(
 export function formatLastOutput({ how, output }: Pick<ProgramResult, "how" | "output">): string {
   const lines = output.split(/[\r\n]+/).map((line) => line.trim());
   const relevant = lines.filter((line) => line !== "" && !PROGRESS.test(line));
-  return [how, ...relevant.slice(-MAX_QUOTED_LINES).map((line) => redactPasswords(line.slice(0, MAX_LINE_CHARS)))].join(
-    " | ",
-  );
+  // A value can span lines, and polls cut a message only after the words that begin to quote it. Spec: DATA-1
+  const opening = relevant.slice(0, -MAX_QUOTED_LINES).findLast((line) => withoutRowValues(line) !== line);
+  const quoted = relevant.slice(-MAX_QUOTED_LINES).map((line) => line.slice(0, MAX_LINE_CHARS));
+  return [how, ...(opening ? [withoutRowValues(opening).slice(-MAX_LINE_CHARS)] : []), ...quoted]
+    .map(redactPasswords)
+    .join(" | ");
 }
 
 function start({ command, workingDirectory, stdin, stdout, isOwnWork }: RunProgramOptions): ChildProcess {

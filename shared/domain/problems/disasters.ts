@@ -154,7 +154,7 @@ export const BACKUP_WARNINGS = {
     remedy: ({ backup }) =>
       backup === null
         ? advise`Fix the cause, and run ${VERIFY}.`
-        : advise`Fix the cause, and run ${BACKUP} and ${VERIFY}.`,
+        : advise`Keep the older backups, and check any damaged table on every member. Fix the cause, and run ${BACKUP} and ${VERIFY}.`,
     severity: "warning",
     note: "It lasts until a verification passes.",
   }),

@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { dropRowValues, withoutRowValues } from "#shared/domain/row-values.ts";
 import { describeApplierError } from "../../../agent/engine/binlog/replication/applier-error.ts";
+import { formatLastOutput } from "../../../agent/os/programs.ts";
 
 const WORKER = "Worker 1 failed executing transaction 'ab-12:7' at source log bin.000002, end_log_pos 913; ";
 const APPLIER_ERRORS: [number, string, string][] = [
@@ -75,4 +76,11 @@ test("only the messages in a document are cut", () => {
     settings: { init: text },
     jobs: [{ detail: "Duplicate entry '…", warnings: ["Duplicate entry '…"] }],
   });
+});
+
+test("a program's last lines are cut too, if an earlier line has begun to quote a value", () => {
+  const output = `ERROR:  duplicate key\nDETAIL:  Key (body)=(Dear${"\nMARKER".repeat(9)}) already exists.`;
+  const message = formatLastOutput({ how: "exit status 1", output });
+  expect(message).toContain("MARKER");
+  expect(withoutRowValues(message)).toBe("exit status 1 | DETAIL:  Key (body)=…");
 });
