@@ -43,7 +43,8 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--replication-user <name>", summary: "setup: replicas log in with this account of yours" },
   {
     flags: "--allow <networks>",
-    summary: "setup: networks from which the replication login is accepted, besides the members; or `members`",
+    summary:
+      "setup: networks from which the replication login is accepted, besides the members; or `members`, `samenet` or `all`",
   },
   {
     flags: "--own-settings <names>",
@@ -159,11 +160,7 @@ export function parseSetup(call: CommandCall): Record<string, string | number | 
   const ownSettings = optionText(call, "ownSettings");
   if (ownSettings !== undefined) parsed["ownSettings"] = parseOwnSettings(ownSettings, join !== undefined);
   if (typeof caFile === "string") parsed["caFile"] = resolve(caFile);
-  if (typeof allow === "string")
-    parsed["allow"] = allow
-      .split(/[\s,]+/)
-      .filter(Boolean)
-      .map(parseNetwork);
+  if (typeof allow === "string") parsed["allow"] = (allow.match(/[^\s,]+/g) ?? [allow]).map(parseNetwork);
   return { ...parsed, ...parseKeepSessions(call) };
 }
 

@@ -28,7 +28,7 @@ import {
   type QueryFn,
 } from "./connection/connection.ts";
 import { readAccountOptions } from "./connection/option-file.ts";
-import { selectTlsOptions } from "./connection/tls.ts";
+import { selectTlsOptions, verifiesServerCert } from "./connection/tls.ts";
 import type { CheckTargets, Dialect } from "./dialect.ts";
 import { CHECK_QUERY_TIMEOUT_MS, queryLimitChecks } from "./limits.ts";
 import type { BinlogOptions } from "./options.ts";
@@ -36,7 +36,7 @@ import { DATA_FILES } from "./rebuild/outside.ts";
 import { findEmptiedTables, MAY_BE_EMPTY, formatNameList, formatTablesWith } from "./rebuild/tables.ts";
 import { checkConnections } from "./replication/named-connections.ts";
 import { replicaStatus } from "./replication/status.ts";
-import { formatReplicaTlsLines } from "./replication/tls-clause.ts";
+import { formatReplicaTlsLines, parseReplicaTls } from "./replication/tls-clause.ts";
 import { readDefaults } from "./server/defaults.ts";
 import { isWithoutTables, readMetadata } from "./server/metadata.ts";
 import { evaluateServer, evaluateVersion, type EngineRequirements, type GlobalVariables } from "./support.ts";
@@ -354,12 +354,30 @@ async function checkSemiSync({ query, options, targets }: ServerCheckContext): P
  * Fails if this replica uses TLS options that the password file does not contain. A promotion discards the server's
  * replication settings, so it would later replicate without those options.
  */
-function checkTls({ replica, version, options: { passwordFile, replicationUser } }: ServerCheckContext): CheckFinding {
+function checkTls({
+  replica,
+  version,
+  options: { passwordFile, replicationUser, keys },
+}: ServerCheckContext): CheckFinding {
   const lines = formatReplicaTlsLines(replica, version);
   const isWritten = selectTlsOptions(readAccountOptions(passwordFile, replicationUser)) !== null;
-  if (isWritten || lines.length === 0) return passing(isWritten ? "as server.password_file says" : "none");
+  if (isWritten) return passing("as server.password_file says");
+  if (lines.length === 0) return describeOwnTls(replica, keys);
   const remedy = `write to the group [${replicationUser}] of server.password_file, a line each: ${lines.join(", ")}`;
   return failing("this replica uses it, and would not after a failover", remedy);
+}
+
+/** Describes the options that the agent has chosen. Spec: TLS-6 */
+function describeOwnTls(replica: Row | undefined, keys: BinlogOptions["keys"]): CheckFinding {
+  const tls = parseReplicaTls(replica);
+  if (tls === null) return passing(replica ? "none" : "the replicas' agents choose it");
+  if (tls.has("ssl-ca") || verifiesServerCert(tls)) return passing("encrypted and verified");
+  const upstream = { host: columnText(replica?.["Master_Host"]), port: Number(replica?.["Master_Port"]) };
+  if (!keys?.find(upstream)?.hash) return passing("encrypted, and verified once the primary's agent reports its key");
+  return warning(
+    "encrypted, but this replica does not verify its primary",
+    "renew the primary's certificate if it expires within a day, and give its issuers, up to the root, in ssl_ca there",
+  );
 }
 
 export const REPLICATION_PRIVILEGE = "REPLICATION SLAVE";
@@ -373,10 +391,13 @@ async function checkReplicationAccount({
 }: ServerCheckContext): Promise<CheckFinding> {
   // The account for this host's address is the agent's copy of the model, and the agent may not run yet.
   const accounts = await listReplicationAccounts(queryAsAgent, target.user).catch(() => []);
-  const route = accounts.some(({ host }) => host === MODEL_HOST) ? await findModelRoute(queryAsAgent) : null;
+  const route = await findModelRoute(queryAsAgent);
+  // This is the host's own server, whose key may be newer than the stored one.
   const connection = new ServerConnection({
     ...target,
-    ...(route && { at: route.at, tls: () => target.tls?.() ?? route.tls?.() ?? null }),
+    at: accounts.some(({ host }) => host === MODEL_HOST) ? route.at : target.at,
+    tls: () => target.tls?.() ?? route.tls?.() ?? null,
+    guard: undefined,
   });
   const query = (sql: string) => connection.query(sql, CHECK_QUERY_TIMEOUT_MS);
   try {

@@ -44,7 +44,7 @@ export async function offerNarrowing(host: Host, own: ListenLine | null, address
     list &&
     own?.line.replace(/'\*'$/, `'${list}'`).replace(/ 0\.0\.0\.0$/, ` ${list.replace("localhost", "127.0.0.1")}`);
   if (!own || !line || line === own.line) return [];
-  const why = `The server listens on every address of this host. If no client needs another than ${address}, change that line of ${own.path} as follows, and run \`rex restart --rolling --pending\``;
+  const why = `The server listens on every address of this host. If no client needs another than ${address}, change that line of ${own.path} as follows. When \`rex ls\` shows the pending restart, run \`rex restart --rolling --pending\``;
   return [{ why, lines: [line], isAdvice: true }];
 }
 

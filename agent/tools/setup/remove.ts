@@ -150,7 +150,7 @@ function describeRemoval({ top, tables }: ConfigValues, found: FoundServer | nul
   const state =
     facts.role === "down"
       ? "is down, and stays so"
-      : `is a ${facts.role}. It continues, and its sessions are not affected`;
+      : `is a ${facts.role}. It keeps running, and its sessions are not affected`;
   return [identity, `Its ${getSoftware(server).title} ${server.name} ${state}.`, ...effects];
 }
 

@@ -51,10 +51,16 @@ export async function planRepairs(
   if (!hasBlock && !(given !== undefined && (stored === "" ? await isFit(original) : stored === original)))
     return { changes, tasks };
   changes.push(...(await software.repairFiles(host, found, { table, view })));
-  if (options.allow && role === "primary" && isOpen && view)
-    changes.push(...((await software.allowAccount?.(found, { allow, view })) ?? []));
-  if (!options.allow && isOpen && !host.container && (await software.admitsOthers(host, found)))
-    tasks.push(OFFER_MEMBERS_ONLY);
+  const primary = view?.primary ?? "the primary";
+  if (options.allow && isOpen && view) {
+    const admitted = await software.applyAllow(found, { allow, view });
+    if (role === "primary" || !software.hasReplicatedAccess) changes.push(...admitted);
+    else if (admitted.length > 0)
+      tasks.push({ why: `--allow changes an account, which replicates. So run this command on ${primary}`, lines: [] });
+  }
+  // An agent of the previous release reports no key, and would admit no new address.
+  const mayNarrow = !options.allow && isOpen && !host.container && view?.members.every(({ key }) => key);
+  if (mayNarrow && (await software.admitsOthers(host, found))) tasks.push(OFFER_MEMBERS_ONLY);
   const isReset = options.isAccountReset === true;
   // A password that works stays, because it may be the operator's choice, or the other one of a rotation.
   if (given === undefined || (!isReset && stored !== "" && (!isOpen || (await isFit(stored)))))
@@ -66,7 +72,6 @@ export async function planRepairs(
   const account = (await planAccount(password, isReset && isPrimary ? "reset" : "keep")) ?? [];
   // The account comes first, because other statements may wait for a replica that needs it.
   if (isPrimary && account.length > 0) return { changes: [...account, ...changes], tasks };
-  const primary = view?.primary ?? "the primary";
   if (account.length > 0) tasks.push(buildPrimaryTask(`The account ${user}`, primary));
   else if (isOpen && !(await isFit(password))) {
     const why = `The account ${user} has another password than ${passwordFile}. To keep it, write it into that file on every member. To replace it by Interrex's own, run on ${primary}, and then on the other members`;

@@ -164,8 +164,10 @@ export interface Software {
   makeAccount: (found: FoundServer, login: AccountLogin) => Promise<Change[]>;
   /** Whether setup's replication login is open to more than the members, as it was by default before 0.8.0. */
   admitsOthers: (host: Host, found: FoundServer) => Promise<boolean>;
-  /** Plans `--allow` on the primary, for an engine whose accounts say from where they may log in. */
-  allowAccount?: (found: FoundServer, wanted: { allow: readonly string[]; view: HostView }) => Promise<Change[]>;
+  /** Whether accounts say from where they may log in, so that only the primary can change that. */
+  hasReplicatedAccess: boolean;
+  /** Plans what `--allow` needs in the running server, after `admit` has written any files. */
+  applyAllow: (found: FoundServer, wanted: { allow: readonly string[]; view: HostView }) => Promise<Change[]>;
   storePassword: (host: Host, found: FoundServer, login: { file: string; name: string; password: string }) => Change[];
   /** Plans how this host, which is about to become a copy of the primary, adopts the primary's configuration. */
   adopt: (host: Host, found: FoundServer, input: AdoptionInput) => Promise<Adoption>;

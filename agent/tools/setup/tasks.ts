@@ -38,3 +38,6 @@ export function indented(line: string): string {
 export function unfitError(server: string, tasks: readonly Task[]): SetupError {
   return new SetupError([`${server} cannot be taken over as it is. Nothing was changed.`, ...formatTasks(tasks)]);
 }
+
+export const NOT_REPLICATING =
+  "WARNING: this server does not replicate, so its data grows stale. A removed member is admitted only after `rex agent setup --allow ADDRESS --apply` on the primary.\n";

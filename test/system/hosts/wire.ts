@@ -55,6 +55,8 @@ export function testWire(engine: Engine): void {
       await company.settled();
       await company.startWriting();
       for (const host of [db1, db2, app1]) expect(await host.type("rex agent --check")).toMatch(/^ok +agent of db/m);
+      if (!isPostgres)
+        await company.shows(db2, "rex agent --check", /^ok +TLS between the servers: encrypted and verified/m);
       expect(await db2.type("rex agent setup")).toMatch(/Everything is as it should be|nothing else to do/);
     });
 
@@ -115,10 +117,21 @@ export function testWire(engine: Engine): void {
       const login = await buildLogin(primary);
       await primary.type(`rex agent setup --allow ${isPostgres ? "samenet" : "all"} --apply`);
       await company.shows(company.at.app1, login, /systemid/);
+      const listStreams = isPostgres
+        ? "SELECT client_addr FROM pg_stat_replication"
+        : "SELECT host FROM information_schema.processlist WHERE user = 'interrex'";
+      const countStreams = `${asRoot} "${listStreams}" | grep -cF ${company.at.app1.address} || true`;
+      const hold = `sleep 300 | ${login.replace(/ -[ce] .*/, "")}`;
+      await company.at.app1.type(`systemd-run --quiet sh -c "${hold}"`);
+      await company.shows(primary, countStreams, /^1$/m);
+      // On PostgreSQL each member has its own rules.
+      const onReplica = await replica.type("rex agent setup --allow members --apply");
+      expect(onReplica.includes(`run this command on ${primary.name}`)).toBe(!isPostgres);
       const [offer = ""] = /rex agent setup --allow \w+ --apply/.exec(await primary.type("rex agent setup")) ?? [];
       await company.losesNothing("the narrowing", async () => {
         expect(await primary.type(offer)).not.toContain("Left to you");
         await company.shows(company.at.app1, `${login} 2>&1 || true`, new RegExp(REFUSAL));
+        await company.shows(primary, countStreams, /^0$/m);
         expect(await replica.type(login)).toContain("systemid");
         expect(await primary.type("rex agent setup")).not.toContain("--allow");
         await company.rex("switch");
@@ -145,6 +158,17 @@ export function testWire(engine: Engine): void {
         : `${asRoot} 'SELECT host FROM mysql.user'`;
       for (const host of [primary, replica])
         await company.shows(host, `${admitted} | grep -cF ${former} || true`, /^0$/m);
+    }, 600_000);
+
+    test("a removed member is refused, and its removal says so", async () => {
+      const company = get();
+      const { primary, replica } = await company.settled();
+      const login = await buildLogin(primary);
+      await company.losesNothing("a removal", async () => {
+        await company.rex(`member remove ${replica.name} --yes`);
+        await company.shows(replica, `${login} 2>&1 || true`, new RegExp(REFUSAL));
+        expect(await replica.type("rex agent remove --purge --apply 2>&1")).toContain("does not replicate");
+      });
     }, 600_000);
   };
   onHosts(`what ${engine} shows to the network`, engine, declare, { only: ["mon1", "db1", "db2", "app1"] });

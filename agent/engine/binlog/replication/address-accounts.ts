@@ -7,7 +7,7 @@ import { lookup } from "node:dns/promises";
 import { isIP, isIPv4, isIPv6 } from "node:net";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Admissions } from "../../engine.ts";
-import { type ConnectionTarget, columnText, type QueryFn } from "../connection/connection.ts";
+import { type ConnectionTarget, columnText, type QueryFn, quoteString } from "../connection/connection.ts";
 import { hasTls } from "../connection/own-key.ts";
 import {
   type Account,
@@ -17,6 +17,7 @@ import {
   refreshMemberAccounts,
   runUnlogged,
 } from "./acknowledgers.ts";
+import { isLoopbackAddress } from "../../../os/networks.ts";
 
 export const MODEL_HOST = "127.0.0.0/255.0.0.0";
 const LOOPBACK = "127.0.0.1";
@@ -47,10 +48,20 @@ export interface AddressAccountsOptions {
   run: (work: (context: AccountContext, query: QueryFn) => Promise<void>) => Promise<void>;
 }
 
+interface Plan {
+  /** The hosts of the account afterwards; none if there is no model. */
+  hosts: string[];
+  create: string[];
+  drop: string[];
+  lacksAcknowledger: boolean;
+}
+
 export class AddressAccounts {
   readonly #options: AddressAccountsOptions;
   #admissions: Admissions = { members: null };
   #nextReview = new Deadline(0);
+  /** The hosts from which the account could log in at the last review. */
+  #hosts: readonly string[] = [];
 
   constructor(options: AddressAccountsOptions) {
     this.#options = options;
@@ -80,14 +91,30 @@ export class AddressAccounts {
     const plan = await this.#options.read((query) => this.#plan(query));
     if (plan && (plan.create.length > 0 || plan.drop.length > 0 || plan.lacksAcknowledger))
       await this.#options.run((context, query) => this.update(context, query));
+    if (!plan) return;
+    const { hosts } = plan;
+    if (hosts.length > 0 && this.#hosts.some((host) => !hosts.includes(host)))
+      await this.#options.read((query) => this.#endStrangers(query, hosts));
+    this.#hosts = hosts.length > 0 ? hosts : ["%"];
   }
 
-  async #plan(query: QueryFn): Promise<{ create: string[]; drop: string[]; lacksAcknowledger: boolean }> {
+  /** A session outlasts its account. Those that are still admitted by a network reconnect. */
+  async #endStrangers(query: QueryFn, hosts: readonly string[]): Promise<void> {
+    const sql = `SELECT id AS id, host AS host FROM information_schema.processlist WHERE user = ${quoteString(this.#options.user)}`;
+    for (const { id, host } of await query(sql)) {
+      // The server shows a client's name if it can resolve that.
+      const found = await lookup(columnText(host).replace(/:\d+$/, ""), { all: true }).catch(() => []);
+      if (!found.some(({ address }) => hosts.includes(address) || isLoopbackAddress(address)))
+        await query(`KILL ${Number(id)}`).catch(() => {});
+    }
+  }
+
+  async #plan(query: QueryFn): Promise<Plan> {
     const { user } = this.#options;
     const accounts = await listReplicationAccounts(query, user);
     const common = accounts.filter((each) => each.user === user);
     const model = common.find(({ host }) => host === MODEL_HOST);
-    if (!model) return { create: [], drop: [], lacksAcknowledger: false };
+    if (!model) return { hosts: [], create: [], drop: [], lacksAcknowledger: false };
     const copied = await this.#listAddresses(common.flatMap(({ host }) => (isIP(host) === 0 ? [] : host)));
     const definition = await readDefinition(query, model);
     const create: string[] = [];
@@ -99,6 +126,7 @@ export class AddressAccounts {
     const hosts = [...withoutCopies(common).map(({ host }) => host), ...copied];
     const kept = accounts.filter(({ host }) => hosts.includes(host));
     return {
+      hosts,
       create,
       drop: accounts.flatMap((each) => (kept.includes(each) ? [] : `DROP USER IF EXISTS ${quotedName(each)}`)),
       lacksAcknowledger: kept.length < new Set(accounts.map((each) => each.user)).size * hosts.length,

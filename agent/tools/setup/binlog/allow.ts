@@ -52,7 +52,13 @@ export async function planAllow(
       ? [{ what: `create the account ${format(added)}`, details: [], apply: () => runLogged(facts, create) }]
       : []),
     ...(dropped.length > 0
-      ? [{ what: `drop the account ${format(dropped)}: no stream is interrupted`, details: [], apply: drop }]
+      ? [
+          {
+            what: `drop the account ${format(dropped)}: the agents then end the sessions of hosts that are no members`,
+            details: [],
+            apply: drop,
+          },
+        ]
       : []),
   ];
 }

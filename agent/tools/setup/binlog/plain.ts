@@ -16,6 +16,7 @@ import { queryAsAdmin, queryGlobalVariables } from "./administrator.ts";
 import type { SetupDialect } from "./dialect.ts";
 import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
 import { deleteFile, hostPath, SetupError, type Change } from "../../../os/file-changes.ts";
+import { NOT_REPLICATING } from "../tasks.ts";
 
 const POLL_INTERVAL_MS = 200;
 const REPLICATION_TIMEOUT_MS = 30_000;
@@ -70,7 +71,7 @@ export async function restorePlainReplication(
       setSemiSyncVariables((sql) => queryAsAdmin(facts, sql), { enabled: "0" }),
     ),
     ...(replica
-      ? [change("see that it replicates as a plain replica", () => switchToPlainReplica(dialect, facts, replica))]
+      ? [change("see that it replicates as a plain replica", () => switchToPlainReplica(dialect, host, facts, replica))]
       : []),
     ...deleteFile(hostPath(host, join(server.dataDirectory, UPSTREAM_CA_FILE))),
     change("drop the members' own accounts, which only agents use", () => dropAccounts(facts)),
@@ -85,7 +86,12 @@ export async function restorePlainReplication(
  * a replica may log in with an account of its own, which has the same password. That account serves only to identify
  * the replicas that must acknowledge commits.
  */
-async function switchToPlainReplica({ engine }: SetupDialect, facts: ServerFacts, replica: Row): Promise<void> {
+async function switchToPlainReplica(
+  { engine }: SetupDialect,
+  host: Host,
+  facts: ServerFacts,
+  replica: Row,
+): Promise<void> {
   const query = (sql: string) => queryAsAdmin(facts, sql);
   const isRunning = (row: Row | undefined) => row?.["Slave_IO_Running"] === "Yes" && row["Slave_SQL_Running"] === "Yes";
   const common = facts.replicationUser?.name ?? columnText(replica["Master_User"]);
@@ -104,7 +110,7 @@ async function switchToPlainReplica({ engine }: SetupDialect, facts: ServerFacts
       if (replica["Slave_IO_Running"] !== "No") await query("START REPLICA");
     }
   }
-  if (!isRunning(replica)) return;
+  if (!isRunning(replica)) return host.writeError(NOT_REPLICATING);
   const pollOptions = { everyMs: POLL_INTERVAL_MS, deadline: new Deadline(REPLICATION_TIMEOUT_MS) };
   if (!(await until(pollOptions, async () => isRunning(await replicaStatus(query)))))
     throw new SetupError(["the server has not begun to replicate again: SHOW REPLICA STATUS says why"]);

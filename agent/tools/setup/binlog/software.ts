@@ -74,7 +74,8 @@ export function softwareFor(dialect: SetupDialect): Software {
       given === null ? readPassword(facts.passwordFile, user) : dialect.derivePassword(given),
     admit: () => [],
     admitsOthers: async (_host, { facts }) => facts.role === "primary" && isOpenToAll(facts),
-    allowAccount: ({ facts }, wanted) => planAllow(dialect, facts, wanted),
+    hasReplicatedAccess: true,
+    applyAllow: ({ facts }, wanted) => planAllow(dialect, facts, wanted),
     restrictSocket: async (host, found, isWanted) =>
       hasOwnDirectory(host, found) && (isWanted || (await queryUsage(dialect, found))?.accounts === 0)
         ? restrictSocket(host, found)

@@ -34,6 +34,8 @@ import { SetupError, readIfExistsForSetup, type Change, hostPath, writeFile } fr
 import { KnownKeys } from "../../../engine/known-keys.ts";
 import { chooseListening } from "../listening.ts";
 import { OWN_SETTINGS_TITLE } from "./adopted-files.ts";
+import { isIP } from "node:net";
+import { isMemberStream } from "#shared/domain/host-replacement.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
 export const SETTINGS_TITLE = "for replicas and their rewind";
@@ -181,6 +183,26 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
   const lines = [...(allow === undefined ? written : []), ...missing];
   return [...withReload(found, putBlock(files.rules, { title, lines, place: "first" })), ...note];
 }
+
+/** With `--allow members`, ends the streams of other hosts, because a session outlasts the rule that admitted it. */
+export const endOtherStreams: Software["applyAllow"] = async ({ facts }, { allow, view }) => {
+  const query = (sql: string) => connectionTo(facts).queryOnce(sql, QUERY_TIMEOUT_MS);
+  const rows = await query(
+    "SELECT pid, host(client_addr) AS address, application_name AS name FROM pg_stat_activity WHERE usename = 'interrex' AND backend_type = 'walsender' AND client_addr IS NOT NULL",
+  );
+  const isMember = ({ address, name }: Row) =>
+    view.members.some(
+      ({ member, server }) =>
+        server?.host === address || (!isIP(server?.host ?? "") && isMemberStream(String(name), member)),
+    );
+  return (allow.every((network) => network === "samehost") ? rows.filter((row) => !isMember(row)) : []).map(
+    ({ pid, address }) => ({
+      what: `end the stream ${Number(pid)} of ${String(address)}, which is no member's address`,
+      details: [],
+      apply: async () => void (await query(`SELECT pg_terminate_backend(${Number(pid)})`)),
+    }),
+  );
+};
 
 export async function admitsOthers(host: Host, found: FoundServer): Promise<boolean> {
   const rules = readIfExistsForSetup(findConfigFiles(host, found)?.rules ?? "") ?? "";

@@ -17,6 +17,7 @@ import { configuredConninfo } from "../../../engine/postgres/files/configuration
 import { memberSlotName } from "../../../engine/postgres/replication/slots.ts";
 import { connectionTo } from "./facts.ts";
 import { SetupError, type Change, hostPath } from "../../../os/file-changes.ts";
+import { NOT_REPLICATING } from "../tasks.ts";
 
 const QUERY_TIMEOUT_MS = 15_000;
 const POLL_INTERVAL_MS = 100;
@@ -61,6 +62,7 @@ export async function restorePlainStreaming(host: Host, found: FoundServer, memb
   const isStreaming = (await query(facts, STREAM_SQL)).length > 0;
   const apply = async (): Promise<void> => {
     if (isStreaming) await waitForStreamingWithoutSlot(facts, memberSlotName(member));
+    else host.writeError(NOT_REPLICATING);
     await dropOwnSlot(host, found, memberSlotName(member));
   };
   const what = `${isStreaming ? "see that it streams without" : "give up"} the slot ${memberSlotName(member)}, and drop that on the primary`;
