@@ -138,7 +138,8 @@ export class Company extends Installation {
   async journals(): Promise<string> {
     const line = `journalctl --no-pager -n 30 -u 'interrex-*' -u 'postgresql*' -u mariadb
       journalctl --no-pager -u interrex-agent | grep -B 8 'fencing the server' | tail -n 30
-      tail -n 10 /var/lib/interrex/guardian.log /var/log/postgresql/*.log 2>/dev/null`;
+      tail -n 10 /var/lib/interrex/guardian.log /var/log/postgresql/*.log 2>/dev/null
+      timeout 5 $(command -v mariadb || echo mysql) -e 'SHOW PROCESSLIST' 2>/dev/null`;
     return (await Promise.all(this.hosts.all.map(async (host) => (await host.run(line)).output))).join("\n");
   }
 

@@ -17,6 +17,7 @@ import type { SetupDialect } from "./dialect.ts";
 import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
 import { deleteFile, hostPath, SetupError, type Change } from "../../../os/file-changes.ts";
 import { NOT_REPLICATING } from "../tasks.ts";
+import { isLoginRefused } from "../../../engine/binlog/replication/login.ts";
 
 const POLL_INTERVAL_MS = 200;
 const REPLICATION_TIMEOUT_MS = 30_000;
@@ -112,8 +113,13 @@ async function switchToPlainReplica(
   }
   if (!isRunning(replica)) return host.writeError(NOT_REPLICATING);
   const pollOptions = { everyMs: POLL_INTERVAL_MS, deadline: new Deadline(REPLICATION_TIMEOUT_MS) };
-  if (!(await until(pollOptions, async () => isRunning(await replicaStatus(query)))))
-    throw new SetupError(["the server has not begun to replicate again: SHOW REPLICA STATUS says why"]);
+  const row = await until(pollOptions, async () => {
+    const status = await replicaStatus(query);
+    // A removed member's stream lasts only until it logs in again.
+    return status && (isRunning(status) || isLoginRefused(status)) && status;
+  });
+  if (!row) throw new SetupError(["the server has not begun to replicate again: SHOW REPLICA STATUS says why"]);
+  if (!isRunning(row)) host.writeError(NOT_REPLICATING);
 }
 
 /**

@@ -27,6 +27,7 @@ const STREAM_TIMEOUT_MS = 30_000;
  * the WAL senders only have to reload their settings.
  */
 const STANDBYS_TIMEOUT_MS = 1_500;
+const NOT_ADMITTED = "28000";
 const NO_SUCH_SLOT = "42704";
 
 /** Only inactive slots are dropped here. An active slot is dropped by its replica when that host's agent is removed. */
@@ -61,8 +62,10 @@ export async function restorePlainStreaming(host: Host, found: FoundServer, memb
   if (facts.upstream === null) return [slots];
   const isStreaming = (await query(facts, STREAM_SQL)).length > 0;
   const apply = async (): Promise<void> => {
-    if (isStreaming) await waitForStreamingWithoutSlot(facts, memberSlotName(member));
-    else host.writeError(NOT_REPLICATING);
+    // A removed member's stream lasts only until it logs in again.
+    const isRefused = (await queryUpstream(host, found, "IDENTIFY_SYSTEM").catch(getErrorCode)) === NOT_ADMITTED;
+    if (isRefused || !isStreaming) host.writeError(NOT_REPLICATING);
+    else await waitForStreamingWithoutSlot(facts, memberSlotName(member));
     await dropOwnSlot(host, found, memberSlotName(member));
   };
   const what = `${isStreaming ? "see that it streams without" : "give up"} the slot ${memberSlotName(member)}, and drop that on the primary`;
@@ -125,19 +128,22 @@ async function waitForStreamingWithoutSlot(facts: ServerFacts, slot: string): Pr
  * Drops this replica's slot on the primary. A failure is only a warning, because an unreachable primary must not
  * prevent the removal.
  */
-async function dropOwnSlot(host: Host, { server, facts }: FoundServer, slot: string): Promise<void> {
-  const { upstream, replicationUser, passwordFile, account } = facts;
-  if (upstream === null) return;
+async function dropOwnSlot(host: Host, found: FoundServer, slot: string): Promise<void> {
   try {
-    const params = parseConninfo(configuredConninfo(hostPath(host, server.dataDirectory)) ?? "");
-    const login = { user: replicationUser?.name ?? account.name, passwordFile, tls: buildTls(params, account.home) };
-    const target = { database: "replication", replication: "true", applicationName: "rex agent remove" } as const;
-    const connection = new ServerConnection({ ...upstream, ...login, ...target });
-    await connection.queryOnce(`DROP_REPLICATION_SLOT ${slot} WAIT`, QUERY_TIMEOUT_MS);
+    await queryUpstream(host, found, `DROP_REPLICATION_SLOT ${slot} WAIT`);
   } catch (error) {
     if (getErrorCode(error) === NO_SUCH_SLOT) return;
     host.writeError(
-      `WARNING: ${upstream.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, run on that server: SELECT pg_drop_replication_slot('${slot}')\n`,
+      `WARNING: ${found.facts.upstream?.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, run on that server: SELECT pg_drop_replication_slot('${slot}')\n`,
     );
   }
+}
+
+async function queryUpstream(host: Host, { server, facts }: FoundServer, command: string): Promise<void> {
+  const { upstream, replicationUser, passwordFile, account } = facts;
+  if (upstream === null) return;
+  const params = parseConninfo(configuredConninfo(hostPath(host, server.dataDirectory)) ?? "");
+  const login = { user: replicationUser?.name ?? account.name, passwordFile, tls: buildTls(params, account.home) };
+  const target = { database: "replication", replication: "true", applicationName: "rex agent remove" } as const;
+  await new ServerConnection({ ...upstream, ...login, ...target }).queryOnce(command, QUERY_TIMEOUT_MS);
 }
