@@ -24,6 +24,8 @@ onInstalledHosts("PostgreSQL servers that serve already", (get) => {
   test("a former primary with unreplicated writes is rewound", async () => {
     const company = get();
     const { db1 } = company.at;
+    // Otherwise the write below would wait for a replica.
+    await company.rex("set durability async");
     await db1.type(`nft 'add table inet cut; add chain inet cut out { type filter hook output priority 0; }; add rule inet cut out oifname eth0 drop'
       cd /; runuser -u postgres -- psql -c 'CREATE TABLE alone ()'`);
     await db1.powerOff();
