@@ -9,10 +9,12 @@ import { getErrorCode, type QueryFn } from "../binlog/connection/connection.ts";
 import type { SemiSyncDialect } from "../binlog/replication/semi-sync.ts";
 import { IS_AWAITING_REPLICA_SQL, killSession } from "../binlog/server/sessions.ts";
 import { changeWaitPoint } from "./wait-point.ts";
+import { type Control, runQuery } from "../binlog/control.ts";
 
 const POLL_EVERY_MS = 5;
 /** Far longer than a replica that works needs to acknowledge a commit. */
 const STALL_MS = 300;
+const ACCOUNT_TIMEOUT_S = 3;
 const LOCK_WAIT_TIMEOUT = 1_205;
 
 export const MARIADB_SEMI_SYNC: SemiSyncDialect = {
@@ -20,7 +22,7 @@ export const MARIADB_SEMI_SYNC: SemiSyncDialect = {
   maxUserLength: 128,
   replicasSql: "SHOW SLAVE HOSTS",
   install: () => Promise.resolve(false),
-  withAccountsWritable: (_, work) => work(),
+  withAccountsWritable: withTimeLimit,
   buildCreateStatements: (account, definition) => [
     definition.replace(/^CREATE USER/, "CREATE OR REPLACE USER"),
     `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
@@ -35,6 +37,15 @@ export const MARIADB_SEMI_SYNC: SemiSyncDialect = {
   areAccountsLocked,
   changeWaitPoint,
 };
+
+/**
+ * A change of an account can deadlock with an `ALTER TABLE` of the grant tables, and the server does not notice.
+ * `mariadb-upgrade` runs those, which Debian's unit starts in the background. `lock_wait_timeout` does not end that wait.
+ */
+async function withTimeLimit(control: Control, work: () => Promise<void>): Promise<void> {
+  await runQuery(control, `SET SESSION max_statement_time = ${ACCOUNT_TIMEOUT_S}`);
+  await work().finally(() => runQuery(control, "SET SESSION max_statement_time = 0"));
+}
 
 const LEADER_SQL = `SELECT query_id AS id FROM information_schema.processlist WHERE ${IS_AWAITING_REPLICA_SQL}`;
 

@@ -374,6 +374,19 @@ test("a primary whose binary logging has stopped serves reads and acknowledges n
   expect(await (await write()).end).toBe("acknowledged");
 });
 
+test("a change of accounts that waits for the grant tables gives up, and succeeds when it is repeated", async () => {
+  const holder = await createConnection({ socketPath: getSocketPath(members[1] as RealMember), user: AGENT });
+  onTestFinished(() => holder.destroy());
+  await holder.query("LOCK TABLES mysql.global_priv READ");
+  const set = { version: (version += 1), k: 1, members: ["db1", "db9"] };
+  expect(await engines[1].sync(set, STEP_MS)).toMatchObject({
+    ok: false,
+    detail: expect.stringContaining("max_statement_time"),
+  });
+  await holder.query("UNLOCK TABLES");
+  await sync(engines[1], set.members);
+});
+
 test("requiring 2 acknowledgements is refused on MariaDB, and requiring none releases the waiting commits", async () => {
   const two = { version: 99, k: 2, members: ["db2", "db3"] };
   expect(await engines[0].sync(two, STEP_MS)).toMatchObject({ ok: false, code: "not-supported" });
