@@ -46,7 +46,6 @@ const OBJECTIONS: Record<string, readonly [reason: string, advice: string]> = {
     "Wait: either the coordinator decides, or % agrees soon.",
   ],
   "operator-decides": ["knows that an operator has left AUTOMATIC or excluded this member", `${BRING_BACK}.`],
-  "agent-too-old": ["runs an earlier version of Interrex", "Run `rex agent continue`."],
   "epoch-superseded": SUCCESSOR,
   "promotion-under-way": SUCCESSOR,
   "frozen-for-a-successor": SUCCESSOR,

@@ -1,5 +1,4 @@
 /** `why` and `validate`: what a failover would do now, and what would stop or hurt it. */
-import type { Readiness } from "#shared/protocol/readiness.ts";
 import { PRODUCTION_TOPICS } from "#shared/domain/production.ts";
 import { renderProduction } from "../render/production.ts";
 import { certificateFinding, fetchFreshReadiness, plainHttpWarning } from "../readiness.ts";
@@ -50,12 +49,6 @@ export const WHY: CommandSpec = {
  * the console reports that expiry itself.
  */
 const CERTIFICATE_CHECK = "coordinator's certificate";
-const UNCHECKED: Readiness["findings"][number] = {
-  member: null,
-  code: "check-unsupported",
-  detail: "No host was checked: coordinators before version 0.3 collect no checks.",
-  remedy: "Run `rex agent --check` on each host.",
-};
 
 /** Lists everything that would stop or hurt a failover. Its exit status is 0 only if nothing would. */
 export const VALIDATE: CommandSpec = {
@@ -86,9 +79,7 @@ export const VALIDATE: CommandSpec = {
       certificateFinding(session.settings(), session.signal),
     ]);
     const findings = certificate === null ? reported.findings : [...reported.findings, certificate];
-    const warnings = (reported.warnings ?? [UNCHECKED]).filter(
-      ({ check }) => !certificate || check !== CERTIFICATE_CHECK,
-    );
+    const warnings = (reported.warnings ?? []).filter(({ check }) => !certificate || check !== CERTIFICATE_CHECK);
     const httpWarning = plainHttpWarning(session.settings());
     if (httpWarning) warnings.push(httpWarning);
     const readiness = { ...reported, ready: findings.length === 0, findings, warnings };

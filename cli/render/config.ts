@@ -8,7 +8,6 @@ export const CONFIG_STATES: Record<Config["members"][number]["state"], string> =
   changing: "is being changed",
   behind: "gets the current version next",
   failed: "cannot apply the current version",
-  "agent-too-old": "its agent is of a release that does not know `config`: upgrade it",
   unknown: "its agent does not report",
 };
 

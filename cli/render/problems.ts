@@ -5,7 +5,6 @@ import { formatDuration } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import type { ToleranceView } from "#shared/protocol/tolerance.ts";
-import { withCode } from "#shared/protocol/released-checks.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
 import { sanitize } from "./text.ts";
 import { formatWatchNotice } from "#shared/protocol/watch.ts";
@@ -64,9 +63,7 @@ export function renderReadiness(
   width: number,
 ): string {
   const ready = `${sanitize(dataservice)} is ready for ${isWatched ? "`adopt`" : "a failover"}. ${sanitize(detail)}`;
-  const isUnreached = warnings.some(
-    ({ facts, check = "" }) => (facts?.["requirement"] ?? withCode({ name: check }).code) === STANDBY_CHECK,
-  );
+  const isUnreached = warnings.some(({ facts }) => facts?.["requirement"] === STANDBY_CHECK);
   const standbyLines =
     standby === undefined || isUnreached
       ? []

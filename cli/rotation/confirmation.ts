@@ -45,20 +45,11 @@ export async function waitForConfirmations(
 const MEANWHILE = "Old secrets stay valid meanwhile";
 
 function throwIfHostsCannotConfirm(service: string, { waitsFor }: Rotation): void {
-  const hostsWithReason = (why: string) => waitsFor.filter((each) => each.why === why).map(({ host }) => host);
-  const [away, old] = [hostsWithReason("away"), hostsWithReason("old-agent")];
-  if (away.length + old.length === 0) return;
-  const found = [
-    ...away.map((host) => `${host} does not report`),
-    ...old.map((host) => `the agent of ${host} is too old to receive new secrets`),
-  ];
-  const remedies = [
-    ...(away.length > 0 ? [`on ${joinWithAnd(away)}, run \`systemctl start interrex-agent\`, or finish the join`] : []),
-    ...(old.length > 0 ? [`on ${joinWithAnd(old)}, install the new package \`interrex\``] : []),
-  ];
+  const away = waitsFor.filter(({ why }) => why === "away").map(({ host }) => host);
+  if (away.length === 0) return;
   throw failure(
     "operation-failed",
-    `the rotation in ${service} waits: ${joinWithAnd(found)}`,
-    `${remedies.join("; ")}; then run this command again. ${MEANWHILE}. To shut out what is lost or stolen: \`rex rotate --service ${service} --without ${[...away, ...old].join(",")}\``,
+    `the rotation in ${service} waits: ${joinWithAnd(away.map((host) => `${host} does not report`))}`,
+    `on ${joinWithAnd(away)}, run \`systemctl start interrex-agent\`, or finish the join; then run this command again. ${MEANWHILE}. To shut out what is lost or stolen: \`rex rotate --service ${service} --without ${away.join(",")}\``,
   );
 }

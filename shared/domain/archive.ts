@@ -1,6 +1,6 @@
 /**
  * What agents and the coordinator report about the log archive (WAL or binary log), which is used for point-in-time
- * recovery. Protocol version 4.
+ * recovery.
  */
 import type { MemberName } from "./names.ts";
 import { formatUtcDateTime } from "./utc.ts";
@@ -27,7 +27,7 @@ export interface ArchiveReport {
    * not filled the gap.
    */
   gap: { detail: string } | null;
-  /** The time that the newest backup in this host's storage records; 0 if there is none. Protocol version 7. */
+  /** The time that the newest backup in this host's storage records; 0 if there is none. */
   newestBackupWallMs?: number | undefined;
   /** How long ago the host observed `windows` and `gap`. */
   ageMs: number;

@@ -1,11 +1,11 @@
-/** The messages between the coordinator and agents about automatic rebuilds. Protocol version 3. */
+/** The messages between the coordinator and agents about automatic rebuilds. */
 
 /** The value of `server.rebuild` in a host's agent.toml. */
 export type RebuildMethod = "refuse" | "rewind" | "clone";
 
 /**
  * Lets a rebuild overwrite the old data instead of keeping it beside a clone: `rebuild` then rewinds, and `provision`
- * first deletes the data. Protocol version 7. Spec: RECOVER-6
+ * first deletes the data. Spec: RECOVER-6
  */
 export type InPlace = "always" | "if-no-room";
 

@@ -1,9 +1,9 @@
 /**
- * The backup types that agents and the coordinator share. Protocol version 3. The coordinator decides only when and on
+ * The backup types that agents and the coordinator share. The coordinator decides only when and on
  * which member a backup runs. The host's own configuration names the backup tool.
  */
 import type { ArchiveReport, ArchiveSummary } from "./archive.ts";
-import type { JobRecord, JobRun } from "./jobs.ts";
+import type { JobRecord } from "./jobs.ts";
 import type { MemberName } from "./names.ts";
 
 export const BACKUP_TOOLS = ["pgbackrest", "mariadb-backup", "clone", "command"] as const;
@@ -18,13 +18,10 @@ export interface BackupReport {
   canRestore: boolean;
   /** An id that changes whenever the host's timer requests a backup; absent if there was no recent request. */
   due?: string | undefined;
-  /** The host's newest backup job, in protocol version 3 only. Later agents send it in `Poll.jobs`. */
-  run?: JobRun | undefined;
-  /** Absent if the host does not watch an archive, or has not read it yet. Protocol version 4. */
+  /** Absent if the host does not watch an archive, or has not read it yet. */
   archive?: ArchiveReport | undefined;
   /**
    * Whether systemd's backup timer is running; absent if there is no such timer, or systemd does not report it.
-   * Protocol version 4.
    */
   hasTimer?: boolean | undefined;
 }

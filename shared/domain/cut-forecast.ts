@@ -29,7 +29,7 @@ export interface CutForecast {
   keepsSessions: boolean;
   /** Entries with a count of 0 are left out. */
   wouldCut: WouldCut[];
-  /** Absent if the connector does not keep sessions in a failover. Protocol version 6. */
+  /** Absent if the connector does not keep sessions in a failover. */
   failover?: FailoverForecast | undefined;
 }
 

@@ -2,7 +2,7 @@
  * Host replacement: the configuration that a new host inherits from the host that it replaces, and how its data and its
  * replication stream are told apart from the old host's.
  */
-import { isProtocol1Name, type MemberName } from "./names.ts";
+import { type MemberName } from "./names.ts";
 
 /**
  * Keys of `agent.toml`, such as `monitoring.port`, with their values. Null means that the key is set, but its value is
@@ -37,13 +37,13 @@ export const STREAM_TAG = /^[0-9a-f]{6}$/;
 
 /**
  * Builds the name under which a member's server streams and acknowledges commits. A replacement host adds a tag to the
- * member's name, because the old host's server may still stream under the plain name. The result is truncated, so that
- * every agent that accepts the member's name also accepts it. Spec: HOSTS-3
+ * member's name, because the old host's server may still stream under the plain name. A plain name of up to
+ * 32 characters is truncated to that length, because servers have stored such names. Spec: HOSTS-3
  */
 export function buildStreamName(member: MemberName, tag: string | undefined): string {
   if (tag === undefined) return member;
   const suffix = `--${tag}`;
-  return `${member.slice(0, (isProtocol1Name(member) ? 32 : 63) - suffix.length)}${suffix}`;
+  return `${member.slice(0, (/^[a-z][a-z0-9-]{0,31}$/.test(member) ? 32 : 63) - suffix.length)}${suffix}`;
 }
 
 /** Whether `name` is this member's stream name, with any tag or without one. */

@@ -4,7 +4,7 @@
  * as long as replies keep naming it. Its polls report the progress and the result.
  */
 import type { CheckResult } from "./host-check.ts";
-import type { HostName, MemberName } from "./names.ts";
+import type { MemberName } from "./names.ts";
 
 /** The kinds of job that run one at a time in the whole dataservice, and of which the coordinator keeps a history. */
 export const LISTED_JOB_KINDS = ["backup", "verify"] as const;
@@ -76,9 +76,7 @@ export type ListedJobRequest =
 export type JobRequest =
   | ListedJobRequest
   /** Checks every host, but no sooner than `gapMs` after its last check. */
-  | { kind: "check"; gapMs: number }
-  /** An agent of protocol version 3 reports a check outside its polls. */
-  | { kind: "checked"; host: HostName; run: JobRun };
+  | { kind: "check"; gapMs: number };
 
 export interface JobEvent {
   kind: "job";

@@ -63,7 +63,7 @@ export interface SessionMoves {
   epoch: Epoch;
   /**
    * The switch's operation number, set once the connector has prepared for that switch: it has read the database's
-   * catalogs and saved the state of the idle sessions. Protocol version 5.
+   * catalogs and saved the state of the idle sessions.
    */
   preparedFor?: number | undefined;
   /** Sessions that may still move, and need their old server for that. */

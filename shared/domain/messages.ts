@@ -117,7 +117,7 @@ export interface CommandResult {
   value: string;
   /** For people; no decision depends on it. */
   detail: string;
-  /** The transactions that `prepare` found, or that `prepare` or `shut` terminated. Protocol version 3. */
+  /** The transactions that `prepare` found, or that `prepare` or `shut` terminated. */
   transactions?: Transactions | undefined;
 }
 
@@ -130,13 +130,13 @@ export interface ConnectorReport {
   active: number;
   /** The same counts for each member that served the connections. */
   targets: { member: MemberName; created: number; active: number }[];
-  /** Absent with `send_proxy`, and until every connector process has reported. Protocol version 6. */
+  /** Absent with `send_proxy`, and until every connector process has reported. */
   origin?: ConnectorOrigin | undefined;
-  /** Present with `keep_sessions`, from the first switch on. Protocol version 3. */
+  /** Present with `keep_sessions`, from the first switch on. */
   sessions?: SessionMoves | undefined;
-  /** The sessions that a switch would cut. Protocol version 4. */
+  /** The sessions that a switch would cut. */
   forecast?: CutForecast | undefined;
-  /** Present while a switch holds new connections. Protocol version 6. */
+  /** Present while a switch holds new connections. */
   round?: RoundReport | undefined;
 }
 
@@ -160,7 +160,7 @@ export interface PromiseReport {
   remainingMs: number;
   /**
    * Set for a long promise, which a member gives for longer than one lease while it reaches no coordinator either. The
-   * holder can return it early, which ends it. `asker` is copied from the `PromiseRequest`. Protocol version 5.
+   * holder can return it early, which ends it. `asker` is copied from the `PromiseRequest`.
    */
   long?: { id: string; asker: string } | undefined;
 }
@@ -176,7 +176,7 @@ export interface LocalReign {
   epoch: Epoch;
   timeline: number;
   fork: Position;
-  /** Every other member's log was compared with `fork`, and none had more. Protocol version 7. */
+  /** Every other member's log was compared with `fork`, and none had more. */
   isCompared?: true | undefined;
 }
 
@@ -213,21 +213,21 @@ export interface PromiseRequest {
   bindsMs: number;
   /**
    * Identifies the holder's host: its `Poll.machine`, or else its `Poll.place`. Only agents that can return long
-   * promises send it. Protocol version 5.
+   * promises send it.
    */
   asker?: string | undefined;
   /**
    * Set if the holder started `epoch` without the coordinator. The value is the holder's last epoch that a coordinator
-   * started. Protocol version 5.
+   * started.
    */
   continues?: Epoch | undefined;
   /**
    * With a purpose, the response describes the giver's log. `resume` is for an epoch that the holder starts by itself,
    * and `trial` only asks whether that promise would be given. `continue` is for one that an operator has ordered. With
-   * `catch-up` an open primary wants to know whether its commits can wait for the giver again. Protocol version 7.
+   * `catch-up` an open primary wants to know whether its commits can wait for the giver again.
    */
   purpose?: "trial" | "resume" | "continue" | "catch-up" | undefined;
-  /** The holder's local epochs. With `resume` the last is the one that it is about to start. Protocol version 7. */
+  /** The holder's local epochs. With `resume` the last is the one that it is about to start. */
   localReigns?: LocalReign[] | undefined;
 }
 
@@ -254,11 +254,11 @@ export interface ProblemReport {
   code: ReceivedCode;
   /** What was observed, for people; the server's own message if there is one. */
   detail: string;
-  /** The settings, standbys or slots that the problem is about. Protocol version 3. */
+  /** The settings, standbys or slots that the problem is about. */
   names?: string[] | undefined;
-  /** The remedy, if only the agent can know it. Protocol version 3. */
+  /** The remedy, if only the agent can know it. */
   remedy?: string | undefined;
-  /** The guarantees that do not hold while the problem lasts. Protocol version 3. */
+  /** The guarantees that do not hold while the problem lasts. */
   breaks?: Guarantee[] | undefined;
 }
 
@@ -287,22 +287,20 @@ export interface ServerHealth {
   commitWaitMs: number | null;
   /**
    * For how long this primary's commits have had to wait for replicas, while none was acknowledged. Absent below
-   * `MIN_ACK_WAIT_MS`. Protocol version 7.
+   * `MIN_ACK_WAIT_MS`.
    */
   ackWaitMs?: number | undefined;
-  /** How long this primary has not responded to new connections; absent while it responds. Protocol version 3. */
+  /** How long this primary has not responded to new connections; absent while it responds. */
   acceptWaitMs?: number | undefined;
-  /** How long this replica's agent has been unable to connect to an upstream that it had reached before. Protocol version 3. */
+  /** How long this replica's agent has been unable to connect to an upstream that it had reached before. */
   upstreamWaitMs?: number | undefined;
-  /** The address that the agent has been trying during `upstreamWaitMs`. Protocol version 4. */
+  /** The address that the agent has been trying during `upstreamWaitMs`. */
   unreached?: Endpoint | undefined;
-  /** Only agents of protocol version 5 send this, and it decides nothing: a packet filter may be what refuses. */
-  isUpstreamRefused?: boolean | undefined;
-  /** How long the disk of the data directory, or of the binary log, has been completely full. Protocol version 3. */
+  /** How long the disk of the data directory, or of the binary log, has been completely full. */
   noSpaceMs?: number | undefined;
-  /** A disk of the server is full, or was so recently that the server may still be waiting for space. Protocol version 6. */
+  /** A disk of the server is full, or was so recently that the server may still be waiting for space. */
   wasDiskFull?: boolean | undefined;
-  /** The primary's client sessions. Protocol version 6. */
+  /** The primary's client sessions. */
   clients?: ClientGroup[] | undefined;
   /** The oldest position that this server still has on disk. A replica that needs earlier log cannot stream from it. */
   logStart: Lsn | null;
@@ -322,20 +320,20 @@ export interface ServerHealth {
    * 3.
    */
   partialBytes?: number | undefined;
-  /** The latest repairs, oldest first; protocol version 3. */
+  /** The latest repairs, oldest first. */
   repairs?: Repair[] | undefined;
-  /** The transactions that this server has and the primary named in `Reply.diverged` does not. Protocol version 3. */
+  /** The transactions that this server has and the primary named in `Reply.diverged` does not. */
   errant?: Errant | undefined;
   /**
    * How many transactions this replica is missing that its primary has but never logged, so that replication cannot
-   * deliver them. Protocol version 4.
+   * deliver them.
    */
   unlogged?: number | undefined;
   /**
-   * How long the server has been starting, and how many bytes it has read and written in that time. Protocol version 4.
+   * How long the server has been starting, and how many bytes it has read and written in that time.
    */
   start?: { forMs: number; bytes: number } | undefined;
-  /** The highest timeline above the server's own that its agent has found in the WAL archive. Protocol version 4. */
+  /** The highest timeline above the server's own that its agent has found in the WAL archive. */
   archivedTimeline?: number | undefined;
   /**
    * Increases while this replica receives its upstream's binary log, even in the middle of a transaction. Protocol
@@ -349,7 +347,6 @@ export interface ServerHealth {
   logicalSlots?: string[] | undefined;
   /**
    * Present on a delayed replica. `awaited` means that it cannot stream until it has applied what it already received.
-   * Protocol version 5.
    */
   delay?: "set" | "awaited" | undefined;
   /** Present on a PostgreSQL primary that has such tables. Protocol version 8. */
@@ -379,7 +376,7 @@ export function pickPadding(known: Padding | null | undefined): Padding {
   return paddingEnd === undefined ? { paddingBytes } : { paddingBytes, paddingEnd };
 }
 
-/** The health that is assumed for agents of protocol version 1, and for a server that has not been observed yet. */
+/** The health that is assumed for a server that has not been observed yet. */
 export const UNKNOWN_HEALTH: ServerHealth = { troubles: [], commitWaitMs: null, logStart: null, paddingBytes: 0 };
 
 /**
@@ -516,78 +513,73 @@ export interface Poll {
   promises: PromiseReport[];
   /**
    * The long promises (see `PromiseReport.long`) that were given to this agent, and that it no longer relies on.
-   * Protocol version 5.
    */
   returnedPromises?: LongPromiseId[] | undefined;
   /**
    * Identifies the host like `place`, but does not change with a reboot. Absent if the host cannot be distinguished
-   * from its copies. Protocol version 5.
+   * from its copies.
    */
   machine?: string | undefined;
   /**
-   * The members that an operator has excused from promising, with `rex agent continue --without`. Protocol version 5.
+   * The members that an operator has excused from promising, with `rex agent continue --without`.
    */
   waived?: MemberName[] | undefined;
   /**
    * The epochs that this member started without a coordinator, oldest first. They are sent until a coordinator has
-   * replied. Protocol version 5.
+   * replied.
    */
   localReigns?: LocalReign[] | undefined;
-  /** With `unansweredMs`: for how long at most this primary has completed no writes. Protocol version 7. */
+  /** With `unansweredMs`: for how long at most this primary has completed no writes. */
   outageMs?: number | undefined;
-  /** Sent until a coordinator has replied. Protocol version 7. */
+  /** Sent until a coordinator has replied. */
   witnessed?: WitnessedReigns | undefined;
-  /** What happened while no coordinator replied, oldest first. Protocol version 7. */
+  /** What happened while no coordinator replied, oldest first. */
   journal?: JournalEntry[] | undefined;
   /**
    * The highest coordinator number that this host has seen, and the members that may be elected, as far as the host
-   * knows. Protocol version 3.
+   * knows.
    */
   installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
-  /** How long no active coordinator has replied; absent if one replied to the last poll. Protocol version 3. */
+  /** How long no active coordinator has replied; absent if one replied to the last poll. */
   unansweredMs?: number | undefined;
-  /** Sent with `unansweredMs`: how long ago the agent last saw its server write or receive log. Protocol version 6. */
+  /** Sent with `unansweredMs`: how long ago the agent last saw its server write or receive log. */
   logGrewMsAgo?: number | undefined;
   /**
    * The hosts that may have a running route for writers from this agent itself (Spec: DOOR-6). `unknown` while a route
-   * from an earlier agent process may run. Protocol version 6.
+   * from an earlier agent process may run.
    */
   routedHosts?: HostName[] | "unknown" | undefined;
-  /** The `id` of the `Coordinators` addresses that this host has stored. Protocol version 3. */
+  /** The `id` of the `Coordinators` addresses that this host has stored. */
   coordinatorsId?: number | undefined;
   /** Absent until the agent has seen its server. */
   serverKey?: ServerKey | undefined;
-  /** The agent's progress with `Reply.secrets`. Protocol version 4. */
+  /** The agent's progress with `Reply.secrets`. */
   secrets?: SecretsReport | undefined;
   /**
    * What the host's service manager is doing with the server. `stop` is reported until the next start or boot, and
-   * `start` until the server runs. Protocol version 3.
+   * `start` until the server runs.
    */
   hostOrder?: HostOrder | undefined;
-  /** Absent while all of the host's processes are healthy. Protocol version 5. */
+  /** Absent while all of the host's processes are healthy. */
   processes?: ProcessProblems | undefined;
-  /** Protocol version 5. */
   serverExit?: ServerExit | undefined;
-  /** Protocol version 3. */
   rebuild?: RebuildReport | undefined;
-  /** Protocol version 3. */
   backup?: BackupReport | undefined;
-  /** Protocol version 4. */
   jobs?: JobRuns | undefined;
-  /** The keys of agent.toml that a replacement for this host inherits. Protocol version 4. */
+  /** The keys of agent.toml that a replacement for this host inherits. */
   agentKeys?: AgentKeys | undefined;
-  /** Sent by a host that has replaced another: see `buildStreamName`. Protocol version 4. */
+  /** Sent by a host that has replaced another: see `buildStreamName`. */
   streamTag?: string | undefined;
   /**
    * The host's state in `rex config`. Absent if it has never had a configuration document, nor been told to try or
-   * apply one. Protocol version 4.
+   * apply one.
    */
   config?: ConfigReport | undefined;
-  /** The results of `Reply.reach`; absent if the host cannot test connections. Protocol version 4. */
+  /** The results of `Reply.reach`; absent if the host cannot test connections. */
   reach?: ReachResult[] | undefined;
-  /** Absent on a host without a server. Protocol version 4. */
+  /** Absent on a host without a server. */
   profile?: ProfileReport | undefined;
-  /** Whether a member's host is ready to be managed, and who else manages it. Protocol version 4. */
+  /** Whether a member's host is ready to be managed, and who else manages it. */
   watch?: WatchReport | undefined;
 }
 
@@ -617,7 +609,7 @@ export type Command =
   | ({ kind: "freeze"; proof: ProofKind } & CommandHead)
   /**
    * Make certain that the server cannot write, and report `released`. A clean shutdown may take up to `patienceMs`, but
-   * no longer than the lease runs. After that the fence escalates. With `mayDemote` (protocol version 5) the server may
+   * no longer than the lease runs. After that the fence escalates. With `mayDemote` the server may
    * keep running as a replica instead, and the result's value is then `DEMOTED`.
    */
   | ({ kind: "fence"; patienceMs: number; mayDemote?: true | undefined } & CommandHead)
@@ -708,15 +700,15 @@ export type Route =
       target: Upstream | null;
       hold: boolean;
       validMs: number;
-      /** How long ago the target last polled. Protocol version 3. */
+      /** How long ago the target last polled. */
       heardMsAgo?: number | undefined;
-      /** The target of the switch for which new connections wait; protocol version 3. */
+      /** The target of the switch for which new connections wait. */
       switchTo?: MemberName | undefined;
-      /** For how much longer clients are to wait for a primary, even beyond `hold_timeout_ms`. Protocol version 7. */
+      /** For how much longer clients are to wait for a primary, even beyond `hold_timeout_ms`. */
       holdMs?: number | undefined;
-      /** The switch for which the connector is to save idle sessions, while clients continue. Protocol version 5. */
+      /** The switch for which the connector is to save idle sessions, while clients continue. */
       prepareFor?: SessionPreparation | undefined;
-      /** Set while the primary does not block sessions yet, so that clients may be let in. Protocol version 6. */
+      /** Set while the primary does not block sessions yet, so that clients may be let in. */
       round?: DrainRound | undefined;
       /**
        * Set if this epoch began with a switch from that earlier epoch, and so has all of its commits. Protocol version
@@ -786,7 +778,7 @@ export interface ConnectorOrders {
   order: ConnectorOrder;
   /** Replicas that get no new sessions. The read-only route still lists them, so that open sessions continue. */
   draining: MemberName[];
-  /** Members in other sites, which get readers only if no other replica can serve them; protocol version 3. */
+  /** Members in other sites, which get readers only if no other replica can serve them. */
   remote?: MemberName[] | undefined;
 }
 
@@ -810,49 +802,40 @@ export interface Reply {
   commands: Command[];
   /** The sync set for this member's server, used immediately or when it becomes the primary. Null means no change. */
   sync: SyncSet | null;
-  /** With `degrade`, how long this primary's commits wait before the coordinator lowers its sync set. Protocol version 7. */
+  /** With `degrade`, how long this primary's commits wait before the coordinator lowers its sync set. */
   degradeMs?: number | undefined;
   /** Whether a MariaDB member's agent is too old to repeat a lost acknowledgement; absent if unknown. Protocol version 8. */
   hasOldAgents?: boolean | undefined;
-  /** The log that the other members need; absent for agents of protocol version 1, and while it is unknown. */
+  /** The log that the other members need; absent while it is unknown. */
   logNeeds?: LogNeed[] | undefined;
-  /** Absent for agents of protocol version 1, and on a host without a server. */
+  /** Absent on a host without a server. */
   datasource?: OwnDatasource | undefined;
-  /** Protocol version 3. */
   diverged?: Divergence | undefined;
   routes: Route[];
-  /** Absent for agents of protocol version 1, and while nothing is ordered. */
+  /** Absent while nothing is ordered. */
   connector?: ConnectorOrders | undefined;
-  /** The jobs that the agent is to run; it runs no others. Protocol version 4. */
+  /** The jobs that the agent is to run; it runs no others. */
   jobs?: JobOrders | undefined;
-  /**
-   * In protocol version 3, `check` and `backup` carry the ids of the jobs to run, instead of `jobs`
-   * (`protocol/released-jobs.ts`).
-   */
-  check?: string | undefined;
-  backup?: string | undefined;
-  /** Protocol version 4. */
   config?: ConfigOrder | undefined;
   /**
    * The response to `Poll.hostOrder` being `stop`: the host need not wait for a switch, and may stop the server.
-   * Protocol version 3.
    */
   mayStop?: true | undefined;
-  /** The servers to which the agent is to test connections. Protocol version 4. */
+  /** The servers to which the agent is to test connections. */
   reach?: ReachOrder[] | undefined;
-  /** Sent only if the poll had `profile`, and while the server may be queried. Protocol version 4. */
+  /** Sent only if the poll had `profile`, and while the server may be queried. */
   profile?: ProfileOrder | undefined;
-  /** The dataservice is only watched, so the reply has no commands and no routes. Protocol version 4. */
+  /** The dataservice is only watched, so the reply has no commands and no routes. */
   watched?: true | undefined;
-  /** The long promises (see `PromiseReport.long`) that this host holds, and is to give back. Protocol version 5. */
+  /** The long promises (see `PromiseReport.long`) that this host holds, and is to give back. */
   returnPromises?: LongPromiseId[] | undefined;
-  /** The `id` of the long promise that this host gave, once the primary has given it back. Protocol version 5. */
+  /** The `id` of the long promise that this host gave, once the primary has given it back. */
   promiseReturned?: string | undefined;
-  /** All members of the dataservice. The last primary needs the promise of each to resume. Protocol version 7. */
+  /** All members of the dataservice. The last primary needs the promise of each to resume. */
   members?: MemberName[] | undefined;
-  /** The local epoch for which this host has given a promise, once the coordinator has recorded it. Protocol version 7. */
+  /** The local epoch for which this host has given a promise, once the coordinator has recorded it. */
   knownLocalEpoch?: Epoch | undefined;
-  /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
+  /** The hosts that were removed, or whose last token was revoked. */
   barred?: HostName[] | undefined;
   /**
    * The hosts that the agent is to nudge if this poll reported a change: those that the operation is waiting for, or
@@ -864,17 +847,16 @@ export interface Reply {
   peerKey: string;
   /** The keys that the members' agents report. */
   serverKeys?: MemberKey[] | undefined;
-  /** The secrets that the host is to hold, until it has confirmed them; protocol version 4. */
+  /** The secrets that the host is to hold, until it has confirmed them. */
   secrets?: SecretsOrder | undefined;
   /**
    * The number of this coordinator, by which agents rank coordinators. Absent if it never took over from another. While
    * `decides` is false, the coordinator is not active yet: it sends no lease, command or route, and the reply's policy
-   * and version must be ignored. Protocol version 3.
+   * and version must be ignored.
    */
   installation?: (SignedInstallation & { decides: boolean }) | undefined;
   /**
    * The addresses of the active and the standby coordinator. Sent only while the host has stored different ones.
-   * Protocol version 3.
    */
   coordinators?: Coordinators | undefined;
 }
@@ -882,7 +864,7 @@ export interface Reply {
 /** The result value of a fence that left the server running read-only. Spec: PROOF-8 */
 export const DEMOTED = "demoted";
 
-/** How a MariaDB or MySQL primary will be stopped in a switch, so that it can prepare for that. Protocol version 5. */
+/** How a MariaDB or MySQL primary will be stopped in a switch, so that it can prepare for that. */
 export interface SwitchStopOptions {
   mayDemote?: true | undefined;
   /** The host is about to stop the server, whether or not the switch has finished. */

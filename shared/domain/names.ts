@@ -12,9 +12,6 @@ export const NAME_PATTERN = /^(?!constructor$)(?=.{1,63}$)[a-z][a-z0-9-]*(?:\.[a
 /** The remedy shown with a refused name. */
 export const NAME_RULE = "a lower-case letter, then up to 62 of a-z, 0-9, - and single dots between them";
 
-/** The names that agents of protocol version 1 accept. They reject a reply that contains any other name. */
-const PROTOCOL_1_NAME_PATTERN = /^[a-z][a-z0-9-]{0,31}$/;
-
 export type DataserviceName = string;
 /** A host of a dataservice that runs a database server. */
 export type MemberName = string;
@@ -23,13 +20,9 @@ export type HostName = string;
 /** A data centre, region or availability zone. */
 export type SiteName = string;
 
+/** Spec: HOSTS-2 */
 export function isValidName(text: string): boolean {
   return NAME_PATTERN.test(text);
-}
-
-/** Whether agents of protocol version 1 accept this name. */
-export function isProtocol1Name(name: string): boolean {
-  return PROTOCOL_1_NAME_PATTERN.test(name);
 }
 
 /** `db1:5432`, and `[::1]:5432` for an IPv6 address. */

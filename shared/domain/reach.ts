@@ -9,11 +9,11 @@ import type { ReceivedCode } from "./problems/meanings.ts";
 export interface ReachFinding {
   /** A refused login counts as reached. */
   isReached: boolean;
-  /** The server's host name could not be resolved. Protocol version 6. */
+  /** The server's host name could not be resolved. */
   isUnresolved?: true | undefined;
   /**
    * Why the server refuses the login, or what the login would be used for: replication on another member's server, and
-   * the agent's work on its own. Protocol version 7.
+   * the agent's work on its own.
    */
   refusal?:
     | { code: ReceivedCode; detail: string; names?: string[] | undefined; remedy?: string | undefined }

@@ -63,7 +63,7 @@ export interface ProfileReport {
   sessions?: number | undefined;
   /**
    * The collations whose version may not match their indexes. They are sent with every poll, so that a restarted
-   * coordinator routes no reader to an affected member. Protocol version 6.
+   * coordinator routes no reader to an affected member.
    */
   collations?: IndexCollation[] | undefined;
   profile?: ServerProfile | undefined;

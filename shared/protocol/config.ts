@@ -69,7 +69,7 @@ export const zConfig = z.strictObject({
     z.strictObject({
       name: z.string(),
       number: z.int().nullable(),
-      state: z.enum(["current", "changing", "behind", "failed", "agent-too-old", "unknown"]),
+      state: z.enum(["current", "changing", "behind", "failed", "unknown"]),
       detail: z.string(),
     }),
   ),

@@ -1,7 +1,6 @@
 /** `GET /v1/dataservices/{s}/readiness`: whether a failover would succeed now, and what it would do. */
 import * as z from "zod";
-import { MAX_CHECK } from "../domain/host-check.ts";
-import { zCheckResult, zName } from "./wire.ts";
+import { zName } from "./wire.ts";
 import { zProblemLine } from "./api.ts";
 import { zBackupSummary } from "./backups.ts";
 import { zTolerance } from "./tolerance.ts";
@@ -66,12 +65,6 @@ export const zReadiness = z.strictObject({
       }),
     )
     .optional(),
-});
-
-/** `PUT /v1/dataservices/{s}/hosts/{host}/check`: what the check of an agent of protocol version 3 has found. */
-export const zCheckReport = z.strictObject({
-  id: z.string().min(1).max(100),
-  results: z.array(zCheckResult.pick({ name: true, level: true, found: true, remedy: true })).max(MAX_CHECK.results),
 });
 
 export type Readiness = z.infer<typeof zReadiness>;

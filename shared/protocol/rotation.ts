@@ -60,7 +60,7 @@ export const zRotation = z.object({
     .array(
       z.object({
         host: z.string(),
-        why: z.enum(["away", "old-agent", "working"]),
+        why: z.enum(["away", "working"]),
         detail: z.string().optional(),
       }),
     )

@@ -1,6 +1,5 @@
 /**
- * The schemas of a server's profile, the configuration by which members are compared. Polls and replies carry it since
- * protocol version 4.
+ * The schemas of a server's profile, the configuration by which members are compared.
  */
 import * as z from "zod";
 import { MAX_PROFILE } from "../domain/server-profile.ts";

@@ -154,9 +154,9 @@ export const zConnectorReport = z.strictObject({
   active: zCount,
   /** The same, for each member that served them. */
   targets: z.array(z.strictObject({ member: zName, created: zCount, active: zCount })).max(100),
-  /** The host's addresses, and the most sessions that the connector has recently had with one server; protocol version 6. */
+  /** The host's addresses, and the most sessions that the connector has recently had with one server. */
   origin: z.strictObject({ addresses: z.array(zGroupText).max(MAX_CLIENTS.addresses), peak: zCount }).optional(),
-  /** With `keep_sessions`: what happened to the sessions in the latest switch or failover. Since protocol version 3. */
+  /** With `keep_sessions`: what happened to the sessions in the latest switch or failover. */
   sessions: z
     .strictObject({
       epoch: zCount,
@@ -167,16 +167,16 @@ export const zConnectorReport = z.strictObject({
       cut: z.array(zCutCount).max(50),
     })
     .optional(),
-  /** The open sessions that a switch would cut; protocol version 4. */
+  /** The open sessions that a switch would cut. */
   forecast: z
     .strictObject({
       keepsSessions: z.boolean(),
       wouldCut: z.array(zCutCount.extend({ target: zName.optional() })).max(MAX_FORECAST_ENTRIES),
-      /** The writers' sessions that a failover without loss would keep or cut; protocol version 6. */
+      /** The writers' sessions that a failover without loss would keep or cut. */
       failover: z.strictObject({ kept: zCount, cut: z.array(zCutCount).max(50) }).optional(),
     })
     .optional(),
-  /** How far the connector has come in the switch that holds its clients; protocol version 6. */
+  /** How far the connector has come in the switch that holds its clients. */
   round: z.strictObject({ number: zCount, stalledMs: zCount }).optional(),
 });
 
@@ -191,7 +191,7 @@ const zProblemReport = z.strictObject({
   breaks: zGuarantees.optional(),
 });
 
-/** What an agent knows about its server besides state and position; protocol version 2. */
+/** What an agent knows about its server besides state and position. */
 export const zHealth = z.strictObject({
   troubles: z.array(zProblemReport).max(MAX_HEALTH_REPORT.count),
   commitWaitMs: z.number().min(0).nullable(),
@@ -199,7 +199,6 @@ export const zHealth = z.strictObject({
   acceptWaitMs: zCount.optional(),
   upstreamWaitMs: zCount.optional(),
   unreached: zEndpoint.optional(),
-  isUpstreamRefused: z.boolean().optional(),
   noSpaceMs: zCount.optional(),
   wasDiskFull: z.boolean().optional(),
   clients: z
@@ -332,8 +331,7 @@ const zBackupReport = z.strictObject({
   needsPrimary: z.boolean(),
   canRestore: z.boolean(),
   due: zJobId.optional(),
-  run: zJobRun.optional(),
-  /** The state of the log archive; protocol version 4. */
+  /** The state of the log archive. */
   archive: zArchiveReport.optional(),
   hasTimer: z.boolean().optional(),
 });
@@ -407,7 +405,7 @@ export const zPoll = z.strictObject({
   awaitsFirewall: z.literal(true).optional(),
   /** The version of the newest sync set that this member has received. */
   syncSeen: zCount,
-  /** Which servers of other members this host could reach; protocol version 4. */
+  /** Which servers of other members this host could reach. */
   reach: z
     .array(
       z.strictObject({
@@ -468,35 +466,34 @@ export const zPoll = z.strictObject({
   peer: zEndpoint.nullable(),
   results: z.array(zCommandResult).max(64),
   promises: z.array(zPromise).max(100),
-  /** This field and the next three exist since protocol version 5. */
   returnedPromises: zLongPromiseIds.optional(),
   machine: zMark.optional(),
   waived: z.array(zName).max(100).optional(),
   localReigns: zLocalReigns.optional(),
-  /** Another member's local epochs, and what happened here while no coordinator replied; protocol version 7. */
+  /** Another member's local epochs, and what happened here while no coordinator replied. */
   witnessed: zWitnessedReigns.optional(),
   journal: zJournal.optional(),
   outageMs: zCount.optional(),
   /**
    * The highest number of any coordinator that has replied to this host, and the electable members as the host knows
-   * them; protocol version 3.
+   * them.
    */
   installation: zInstallation.extend({ electorate: z.array(zName).max(100) }).optional(),
-  /** For how long the active coordinator has not replied; protocol version 3. */
+  /** For how long the active coordinator has not replied. */
   unansweredMs: zCount.optional(),
-  /** How long ago the agent last saw its server write or receive log; protocol version 6. */
+  /** How long ago the agent last saw its server write or receive log. */
   logGrewMsAgo: zCount.optional(),
-  /** The hosts that may have a running route for writers from this agent itself; protocol version 6. */
+  /** The hosts that may have a running route for writers from this agent itself. */
   routedHosts: z.union([z.array(zName), z.literal("unknown")]).optional(),
-  /** The `id` of the list of coordinator addresses that this host has stored; protocol version 3. */
+  /** The `id` of the list of coordinator addresses that this host has stored. */
   coordinatorsId: zCount.optional(),
   serverKey: zServerKey.optional(),
   secrets: zSecretsReport.optional(),
-  /** What the host's service manager is doing with the server; protocol version 3. */
+  /** What the host's service manager is doing with the server. */
   hostOrder: z.enum(["stop", "start"]).optional(),
-  /** The host's processes that have a problem; protocol version 5. */
+  /** The host's processes that have a problem. */
   processes: z.partialRecord(z.enum(PROCESS_NAMES), z.enum(PROCESS_PROBLEMS)).optional(),
-  /** How the server of `epoch` exited; protocol version 5. */
+  /** How the server of `epoch` exited. */
   serverExit: z
     .strictObject({
       epoch: zCount,
@@ -509,20 +506,19 @@ export const zPoll = z.strictObject({
     .optional(),
   rebuild: zRebuildReport.optional(),
   backup: zBackupReport.optional(),
-  /** The newest job of each kind; protocol version 4. */
+  /** The newest job of each kind. */
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobRun).optional(),
-  /** The agent's settings, kept for a host that may replace this one; protocol version 4. */
+  /** The agent's settings, kept for a host that may replace this one. */
   agentKeys: zAgentKeys.optional(),
-  /** Set on a host that has replaced another; protocol version 4. */
+  /** Set on a host that has replaced another. */
   streamTag: z.string().regex(STREAM_TAG).optional(),
-  /** The server's configuration, by which members are compared; protocol version 4. */
+  /** The server's configuration, by which members are compared. */
   profile: zProfileReport.optional(),
   /**
-   * The version of the managed configuration on this host, and the outcome of the last request to try or apply one;
-   * protocol version 4.
+   * The version of the managed configuration on this host, and the outcome of the last request to try or apply one.
    */
   config: zConfigReport.optional(),
-  /** Whether the host is ready to be managed, and who manages it now; protocol version 4. */
+  /** Whether the host is ready to be managed, and who manages it now. */
   watch: zWatchReport.optional(),
 });
 
@@ -602,7 +598,7 @@ export const zCommand = z.discriminatedUnion("kind", [
   /** Start a stopped server, read-only. */
   z.strictObject({ kind: z.literal("start"), ...zCommandHead }),
   /**
-   * Rebuild the data directory as a copy of `upstream`. This command and the next two exist since protocol version 2.
+   * Rebuild the data directory as a copy of `upstream`.
    */
   z.strictObject({
     kind: z.literal("provision"),
@@ -682,12 +678,12 @@ export const zReply = z.strictObject({
   degradeMs: zCount.optional(),
   hasOldAgents: z.boolean().optional(),
   serverKeys: zMemberKeys.optional(),
-  /** From which position each other member still needs the log; protocol version 2. */
+  /** From which position each other member still needs the log. */
   logNeeds: z
     .array(z.strictObject({ member: zName, from: zLsn.nullable() }))
     .max(100)
     .optional(),
-  /** The member that polls, as the coordinator sees it; protocol version 2. */
+  /** The member that polls, as the coordinator sees it. */
   datasource: z
     .strictObject({
       state: z.enum(["online", "offline", "failed", "shunned"]),
@@ -696,10 +692,10 @@ export const zReply = z.strictObject({
       primaryEnd: zLsn.nullable(),
     })
     .optional(),
-  /** For a member of MariaDB or MySQL that has diverged; protocol version 3. */
+  /** For a member of MariaDB or MySQL that has diverged. */
   diverged: z.strictObject({ primary: zUpstream, mayRepair: z.boolean() }).optional(),
   routes: z.array(zRoute).max(16),
-  /** What operators have ordered for the host's connector; protocol version 2. */
+  /** What operators have ordered for the host's connector. */
   connector: z
     .strictObject({
       order: z.enum(["online", "drain", "offline"]),
@@ -707,36 +703,33 @@ export const zReply = z.strictObject({
       remote: z.array(zName).max(100).optional(),
     })
     .optional(),
-  /** The id of each job that the agent is to run; protocol version 4. */
+  /** The id of each job that the agent is to run. */
   jobs: z.partialRecord(z.enum(JOB_KINDS), zJobId).optional(),
-  /** This field and the next take the place of `jobs` in protocol version 3. */
-  check: zId.optional(),
-  backup: zJobId.optional(),
-  /** The order to try, apply or report a configuration; protocol version 4. */
+  /** The order to try, apply or report a configuration. */
   config: zConfigOrder.optional(),
   /**
-   * The response to `hostOrder: "stop"`: the server may stop without waiting for a switch. Since protocol version 3.
+   * The response to `hostOrder: "stop"`: the server may stop without waiting for a switch.
    */
   mayStop: z.literal(true).optional(),
-  /** The servers whose reachability the agent is to probe; protocol version 4. */
+  /** The servers whose reachability the agent is to probe. */
   reach: z
     .array(z.strictObject({ server: zUpstream, id: z.string().max(64), everyMs: z.int().min(100) }))
     .max(100)
     .optional(),
-  /** Requests the server's profile; protocol version 4. */
+  /** Requests the server's profile. */
   profile: zProfileOrder.optional(),
-  /** The dataservice is only watched; protocol version 4. */
+  /** The dataservice is only watched. */
   watched: z.literal(true).optional(),
   /**
    * `returnPromises` lists the long promises that this primary must stop relying on. `promiseReturned` is the id of
-   * this host's own long promise, once the primary has done so. Both exist since protocol version 5.
+   * this host's own long promise, once the primary has done so.
    */
   returnPromises: zLongPromiseIds.optional(),
   promiseReturned: zMark.optional(),
-  /** All members, and the local epoch of this host's promise if the coordinator has recorded it; protocol version 7. */
+  /** All members, and the local epoch of this host's promise if the coordinator has recorded it. */
   members: z.array(zName).max(100).optional(),
   knownLocalEpoch: zCount.optional(),
-  /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
+  /** The hosts that were removed, or whose last token was revoked. */
   barred: z.array(zName).max(200).optional(),
   /**
    * `call` lists the hosts that the agent should ask to poll, if its own poll brought news. `peers` are the other
@@ -745,11 +738,11 @@ export const zReply = z.strictObject({
   call: z.array(zName).max(200),
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(200),
   peerKey: z.string().max(128),
-  /** The secrets that the host is to hold; protocol version 4. */
+  /** The secrets that the host is to hold. */
   secrets: zSecretsOrder.optional(),
   /**
    * This coordinator's number, which grows with each takeover, and whether it already makes decisions. Absent from a
-   * coordinator that never took over; protocol version 3.
+   * coordinator that never took over.
    */
   installation: zInstallation.extend({ decides: z.boolean() }).optional(),
   coordinators: zCoordinators.optional(),

@@ -16,7 +16,7 @@ import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { acceptedCommands } from "#shared/core/cluster/accepted-commands.ts";
 import { buildStatus } from "#shared/core/cluster/status.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
-import type { JobRun, ListedJobKind, ListedJobRequest } from "#shared/domain/jobs.ts";
+import type { ListedJobKind, ListedJobRequest } from "#shared/domain/jobs.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import type {
   Create,
@@ -103,7 +103,6 @@ import { type StoredEvent, withoutOrigin } from "./events.ts";
 import { AgentVersions } from "./versions.ts";
 import { archiveSummary } from "#shared/core/cluster/archive.ts";
 import { listJobs } from "#shared/core/cluster/jobs/records.ts";
-import { toAgentProtocol, withJobs } from "#shared/protocol/released-jobs.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import { configView } from "#shared/core/cluster/config/view.ts";
 import type { Config } from "#shared/protocol/config.ts";
@@ -279,15 +278,15 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     // signed with this coordinator's secret.
     const voucher = this.#macs.verifyVoucher(poll.dataservice, poll.mac);
     const installation = verifyInstallationNumber(this.#macs, poll);
-    const done = found.value.step({ kind: "poll", poll: withJobs(poll), voucher, installation });
+    const done = found.value.step({ kind: "poll", poll, voucher, installation });
     if (!done.ok) return done;
     const { answer } = done.value;
     if (answer.kind !== "reply") return refuse("internal", `a poll was answered with '${answer.kind}'`);
     const { state } = done.value;
     this.#observe(state);
-    this.#versions.record(poll, userAgent);
+    this.#versions.record(poll.host, userAgent);
     const secrets = this.#rotations.handlePoll(found.value, caller, poll);
-    const reply = toAgentProtocol({ ...signReply(this.#macs, poll.dataservice, answer.reply), ...secrets });
+    const reply = { ...signReply(this.#macs, poll.dataservice, answer.reply), ...secrets };
     return { ok: true, value: JSON.stringify(reply) };
   }
 
@@ -447,19 +446,6 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     if (!found.ok) return found;
     const done = found.value.step({ kind: "job", request, by: this.#rights.describeCaller(caller) });
     return done.ok ? { ok: true, value: null } : done;
-  }
-
-  /**
-   * Accepts the check results of an agent that speaks protocol version 3. Returns false if that check is no longer
-   * awaited.
-   */
-  reportCheck(caller: Caller, host: string, run: JobRun): RpcResult<boolean> {
-    const found = this.#authorize(caller, "poll");
-    if (!found.ok) return found;
-    const isAwaited = found.value.state.live.checks[host]?.running?.id === run.id;
-    const request = { kind: "checked", host, run } as const;
-    const done = this.#rights.refuseHost(caller, host) ?? found.value.step({ kind: "job", request, by: host });
-    return done.ok ? { ok: true, value: isAwaited } : done;
   }
 
   settings(caller: Caller): RpcResult<SettingsInForce> {

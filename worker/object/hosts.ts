@@ -11,7 +11,6 @@ import type { TokenLine } from "#shared/protocol/api.ts";
 import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
 import type { Clock } from "#shared/core/cluster/shell.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
-import { KNOWS_OWN_BAR } from "#shared/domain/protocol-history.ts";
 import { type RpcResult, type ChangeContext, refuse, type Refused } from "../rpc-result.ts";
 import { type Macs, equalInConstantTime } from "../auth/mac.ts";
 import { revokeToken, toTokenLine } from "../auth/manage-tokens.ts";
@@ -63,7 +62,7 @@ export function explainRefusal(refused: Refused, state: ClusterState | undefined
   if (refused.code !== "unauthorized" || !state) return refused;
   if (isFromReplacedHost(state, poll))
     return refuse("host-replaced", `another host is '${poll.host}' now: run \`rex agent remove --apply\` on this one`);
-  if (poll.protocol < KNOWS_OWN_BAR || !isBarred(state, poll.host)) return refused;
+  if (!isBarred(state, poll.host)) return refused;
   return refuse(
     "host-barred",
     Object.hasOwn(state.durable.identities, poll.host)

@@ -18,7 +18,6 @@ import { promisedUntil } from "#shared/core/cluster/lease/promises.ts";
 import { silentSince } from "#shared/core/cluster/silence.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
-import { KNOWS_SECRETS } from "#shared/domain/protocol-history.ts";
 import { type PasswordOrder, ROTATION_STAGES, type SecretsOrder } from "#shared/domain/secrets.ts";
 import { isPairActive } from "#shared/domain/standby.ts";
 import { MAX_REPLACED_CAS, type Rotation, type RotationRequest } from "#shared/protocol/rotation.ts";
@@ -105,7 +104,6 @@ export class Rotations {
     }
     const keyring = store.keyring.read();
     const peerKey = macs.peerKey(name, getActiveSeed(keyring, "peer-key"));
-    if (poll.protocol < KNOWS_SECRETS) return { peerKey };
     const token = caller.kind === "token" ? this.#findTokenToOffer(state, keyring, caller.token.id) : undefined;
     const isKnown = keyring.rotation === null && (poll.secrets?.revision ?? "") === keyring.revision;
     if (token === undefined && isKnown) return { peerKey };
@@ -118,7 +116,7 @@ export class Rotations {
    * rotated, or if this one comes from a join line. It also revokes the host's old tokens that the agent does not use.
    * Spec: TOKEN-8
    */
-  #reviewToken(dataservice: Dataservice, token: StoredToken, { host, protocol }: Poll): void {
+  #reviewToken(dataservice: Dataservice, token: StoredToken, { host }: Poll): void {
     const { store, macs } = this.#options;
     if (token.successorOf) this.#finishExchange(dataservice, token.id, token.successorOf.id);
     const keyring = store.keyring.read();
@@ -128,7 +126,7 @@ export class Rotations {
     // An agent that is exchanging its token may poll with the old one or the new one.
     const other = token.successorOf?.id ?? store.tokens.successorOf(token.id)?.id;
     const unused = old.filter((id) => id !== token.id && id !== other && store.tokens.find(id)?.host === host);
-    const isDue = protocol >= KNOWS_SECRETS && (isJoining || old.includes(token.id)) && other === undefined;
+    const isDue = (isJoining || old.includes(token.id)) && other === undefined;
     if (!isJoining && !isDue && unused.length === 0) return;
     dataservice.write(() => {
       if (isJoining) store.tokens.setExpiry(token.id, null);
@@ -236,7 +234,6 @@ export class Rotations {
       const poll = state.live.hosts[host]?.poll;
       if (hostTokens.length === 0) return [];
       if (state.live.at - silentSince(state, host) > awayMs) return [{ host, why: "away" }];
-      if (poll && poll.protocol < KNOWS_SECRETS) return [{ host, why: "old-agent" }];
       const detail = poll?.secrets?.waits;
       const hasOldToken = rotation?.stage !== "begun" && old.some((id) => store.tokens.find(id)?.host === host);
       const isDone = poll && (poll.secrets?.revision ?? "") === revision && detail === undefined && !hasOldToken;

@@ -12,7 +12,6 @@ import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
 import type { ClusterState, ClusterStep, LiveHost } from "#shared/core/cluster/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import type { HostName } from "#shared/domain/names.ts";
-import { KNOWS_UNANSWERED } from "#shared/domain/protocol-history.ts";
 import { toleranceMs } from "#shared/domain/timing.ts";
 import {
   DAY_MS,
@@ -146,7 +145,7 @@ function replyWaitMs(last: LiveHost, { nonce, nonceClocks }: Poll): number {
  */
 function agentPauseMs({ durable }: ClusterState, poll: Poll, last: LiveHost | undefined): number {
   const { clocks, nonceClocks, unansweredMs = 0 } = poll;
-  if (!nonceClocks || (poll.protocol < KNOWS_UNANSWERED && last?.poll.seq !== poll.seq - 1)) return 0;
+  if (!nonceClocks) return 0;
   // The agent did not accept the last reply, so its clock readings belong to an earlier one.
   if (last && last.reply?.nonce !== poll.nonce) return 0;
   const assignedMs =

@@ -6,18 +6,13 @@ import { RELEASE } from "#shared/domain/version.ts";
 import type { Status } from "#shared/protocol/api.ts";
 
 const USER_AGENT_PATTERN = /^interrex-agent\/(\d[\w.+-]{0,31})(?: |$)/;
-/**
- * The release that a protocol version implies, for agents that send no version in their User-Agent, like those of the
- * first release. Only protocol versions that a single release speaks are listed.
- */
-const RELEASE_BY_PROTOCOL: Record<number, string> = { 1: "0.1.0", 2: "0.2.0" };
 
 export class AgentVersions {
   readonly #versions = new Map<string, string | undefined>();
 
   /** Call this for each accepted poll. */
-  record({ host, protocol }: { host: string; protocol: number }, userAgent: string): void {
-    this.#versions.set(host, USER_AGENT_PATTERN.exec(userAgent)?.[1] ?? RELEASE_BY_PROTOCOL[protocol]);
+  record(host: string, userAgent: string): void {
+    this.#versions.set(host, USER_AGENT_PATTERN.exec(userAgent)?.[1]);
   }
 
   /** Returns the status with the coordinator's version, and the version that each agent last reported. */

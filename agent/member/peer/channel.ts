@@ -230,10 +230,9 @@ export class PeerChannel {
     onRefusal?: (by: string, refusal: string) => void,
   ): void {
     for (const to of of) {
-      this.#askPromise(to, request).then(
+      this.#request(to, { ...PROMISE, body: JSON.stringify(request) }, PROMISE_TIMEOUT_MS).then(
         ({ status, body }) => {
-          const { refusal = status === 400 ? "agent-too-old" : undefined, ...terms } =
-            readJson(body, zPromiseResponse) ?? {};
+          const { refusal, ...terms } = readJson(body, zPromiseResponse) ?? {};
           if (status === 200) return onPromise(to, terms);
           if (refusal !== undefined) onRefusal?.(to, refusal);
           return this.#onFailure(to, new Error(`no promise: ${body}`));
@@ -241,19 +240,6 @@ export class PeerChannel {
         (error: Error) => this.#onFailure(to, error),
       );
     }
-  }
-
-  /**
-   * Requests one promise. An older agent rejects the fields that it does not know, so the request is then repeated
-   * without them: `purpose` and `localReigns` are from protocol version 7, and `asker` from 5. A primary resumes by itself only with members
-   * that know what is asked of them. Spec: ALONE-11
-   */
-  async #askPromise(to: string, request: PromiseRequest): Promise<{ status: number; body: string }> {
-    const response = await this.#request(to, { ...PROMISE, body: JSON.stringify(request) }, PROMISE_TIMEOUT_MS);
-    const { purpose, localReigns, asker, ...ordinary } = request;
-    if (response.status !== 400 || purpose === "trial" || purpose === "resume") return response;
-    if (purpose ?? localReigns) return this.#askPromise(to, { ...ordinary, ...(asker !== undefined && { asker }) });
-    return asker === undefined ? response : this.#askPromise(to, ordinary);
   }
 
   /**

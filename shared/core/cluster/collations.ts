@@ -3,8 +3,7 @@
  * another version misses rows in it.
  *
  * A server that starts with another library can serve readers until its profile has been read, which is requested at
- * once. Without the coordinator, its health check for readers does not know of the mismatch. Agents before protocol
- * version 6 report no collations. Spec: DEFECT-5
+ * once. Without the coordinator, its health check for readers does not know of the mismatch. Spec: DEFECT-5
  */
 import { isDifferenceAllowed } from "../../domain/differences.ts";
 import type { MemberName } from "../../domain/names.ts";

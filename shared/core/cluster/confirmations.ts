@@ -10,7 +10,6 @@ import type { AwaitedConfirmation } from "../../domain/commands.ts";
 import type { ListedJobKind } from "../../domain/jobs.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { HostName } from "../../domain/names.ts";
-import { KNOWS_BARS } from "../../domain/protocol-history.ts";
 import { nextOp, newOperation, type StepContext } from "./context.ts";
 import { hasReported, isReporting, isSilent, activePrimary, staysFrozen, streamsFrom } from "./datasources.ts";
 import { possibleAcknowledgers } from "./durability/placement.ts";
@@ -163,8 +162,7 @@ export function owesConfirmation(state: ClusterState, host: HostName): boolean {
 }
 
 /**
- * Whether the host still has to confirm this request. An agent before protocol version 4 is never told of a barred
- * host, and so never confirms that. Spec: COMMAND-2
+ * Whether the host still has to confirm this request. Spec: COMMAND-2
  */
 function mustConfirm(state: ClusterState, host: HostName, { awaited, version }: ConfirmationWait): boolean {
   const { durable, live } = state;
@@ -189,7 +187,7 @@ function mustConfirm(state: ClusterState, host: HostName, { awaited, version }: 
     case "adoption":
       return Object.hasOwn(durable.members, host) && !(primary === awaited.primary && isAdopted(state, host, primary));
     case "bar":
-      return host !== awaited.host && (!hasVersion || poll.protocol < KNOWS_BARS);
+      return host !== awaited.host && !hasVersion;
     case "connector":
       return host === awaited.host && (!hasVersion || !obeysOrder(state, poll));
     case "job-end":

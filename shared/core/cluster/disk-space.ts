@@ -4,7 +4,7 @@ import type { MemberName } from "../../domain/names.ts";
 import type { StepContext } from "./context.ts";
 import type { ClusterState } from "./state.ts";
 
-/** Whether a member's server may be waiting for disk space. Agents before protocol version 6 report only `noSpaceMs`. */
+/** Whether a member's server may be waiting for disk space. */
 export function isOutOfSpace({ live }: ClusterState, name: MemberName): boolean {
   const health = live.hosts[name]?.poll.server?.health;
   return health?.wasDiskFull === true || health?.noSpaceMs !== undefined;

@@ -6,7 +6,6 @@ import type { Errant } from "../../domain/errant.ts";
 import type { Divergence, Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { parseLsn } from "../../domain/position.ts";
-import { KNOWS_ERRANT, KNOWS_OWN_WRITES } from "../../domain/protocol-history.ts";
 import { hasDiverged, activePrimary } from "./datasources.ts";
 import { isLogReset } from "./identity/lost-log.ts";
 import type { ClusterState } from "./state.ts";
@@ -16,12 +15,9 @@ import type { ClusterState } from "./state.ts";
  * unless the member has diverged from an open primary. `mayRepair` allows a reset of its GTIDs, which needs no
  * permission of the host. Spec: RECOVER-1
  */
-export function buildDivergence(
-  state: ClusterState,
-  { host, protocol, server }: Poll,
-): { diverged: Divergence } | undefined {
+export function buildDivergence(state: ClusterState, { host, server }: Poll): { diverged: Divergence } | undefined {
   const member = activePrimary(state);
-  if (protocol < KNOWS_ERRANT || !server || server.engine === "postgres") return undefined;
+  if (!server || server.engine === "postgres") return undefined;
   if (member === null || member === host || !hasDiverged(state, host)) return undefined;
   // After a reset of the binary log, the GTIDs no longer say which data the member has.
   if (isLogReset(state, host)) return undefined;
@@ -50,7 +46,7 @@ export function isErrantReportPending(state: ClusterState, name: MemberName): bo
  */
 export function isOwnWriteUnknown(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
-  if (!poll?.server?.wroteOutsideReign || poll.protocol < KNOWS_OWN_WRITES || poll.server.health.errant) return false;
+  if (!poll?.server?.wroteOutsideReign || poll.server.health.errant) return false;
   return buildDivergence(state, poll) !== undefined;
 }
 

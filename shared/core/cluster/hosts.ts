@@ -6,7 +6,7 @@
  * includes it. A removed member is forgotten: its agent is refused, and its server stays read-only.
  */
 import type { Loss } from "../../domain/loss.ts";
-import { isProtocol1Name, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
+import { type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
 import { emit, member, nextOp, setIdentity, setMember, type StepContext } from "./context.ts";
 import { hasReported, isReporting, isReignChanging, isSilent, activePrimary } from "./datasources.ts";
 import { refuseIfAcknowledgerLeaves, refuseIfAcknowledgerNeeded } from "./durability/too-few.ts";
@@ -23,10 +23,9 @@ import {
   refuseOperationUnderWay,
   refuseUnknownMember,
 } from "./responses.ts";
-import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";
+import { type MemberRecord, NEW_IDENTITY } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
 import type { HostChange, HostsEvent } from "../../domain/host-change.ts";
-import { KNOWS_ORDERS } from "../../domain/protocol-history.ts";
 
 /** The most members that a dataservice may have, and the most hosts that run only a connector. */
 export const MAX_MEMBERS = 15;
@@ -117,7 +116,7 @@ function addMember(
 ): ClusterResponse {
   const { members } = ctx.durable;
   const refusal =
-    refuseName(ctx, name) ?? (site === undefined ? null : (refuseSiteName(ctx, site, name) ?? refuseSiteChange(ctx)));
+    refuseTaken(ctx, name) ?? (site === undefined ? null : (refuseSiteName(ctx, site, name) ?? refuseSiteChange(ctx)));
   if (refusal) return refusal;
   if (Object.keys(members).length >= MAX_MEMBERS) {
     return refused("wrong-state", `'${ctx.durable.dataservice}' has ${MAX_MEMBERS} members, and cannot have more`);
@@ -316,7 +315,7 @@ function addRouter(
   by: string,
 ): ClusterResponse {
   const { dataservice, identities, members } = ctx.durable;
-  const refusal = refuseName(ctx, name) ?? (site === undefined ? null : refuseSiteName(ctx, site, name));
+  const refusal = refuseTaken(ctx, name) ?? (site === undefined ? null : refuseSiteName(ctx, site, name));
   if (refusal) return refusal;
   if (Object.keys(identities).length - Object.keys(members).length >= MAX_ROUTERS) {
     return refused("wrong-state", `'${dataservice}' has ${MAX_ROUTERS} router hosts, and cannot have more`);
@@ -342,8 +341,8 @@ function removeRouter(ctx: StepContext, name: HostName, by: string): ClusterResp
 
 /**
  * Stores the state that an operator has requested for a connector: online, draining or offline. The host learns it from
- * the reply to its next poll. An agent that restarts while the coordinator is away does not know of the order. Agents
- * of protocol version 1 take none, so the command is refused for them. Spec: ROUTER-1
+ * the reply to its next poll. An agent that restarts while the coordinator is away does not know of the order.
+ * Spec: ROUTER-1
  */
 function orderConnector(
   ctx: StepContext,
@@ -357,30 +356,10 @@ function orderConnector(
   if (poll && poll.connector === null) {
     return refused("wrong-state", `'${name}' has no connector: its agent.toml has no [connector]`);
   }
-  if (poll && poll.protocol < KNOWS_ORDERS) {
-    return refused("wrong-state", `the agent of '${name}' is too old for this command: upgrade it`);
-  }
   if (known.connectorOrder === order) return DONE;
   setIdentity(ctx, name, { connectorOrder: order });
   emit(ctx, { kind: "connector-ordered", host: name, order, by });
   return DONE;
-}
-
-/**
- * Refuses a name that is taken, or that agents of protocol version 1 cannot parse. They would reject every reply that
- * contains it. Spec: HOSTS-2
- */
-function refuseName(ctx: StepContext, name: HostName): ClusterResponse | null {
-  if (isProtocol1Name(name)) return refuseTaken(ctx, name);
-  // If no protocol version is recorded, the agent last polled an earlier release of the coordinator, and is assumed to
-  // be that old too.
-  const isOld = ({ protocol, startCount }: Identity): boolean => protocol <= 1 && startCount > 0;
-  const old = Object.entries(ctx.durable.identities).flatMap(([host, known]) => (isOld(known) ? [host] : []));
-  if (old.length === 0) return refuseTaken(ctx, name);
-  return refused(
-    "wrong-state",
-    `'${name}': agents of the first version know only names of up to 32 letters, digits and hyphens: upgrade ${old.join(", ")} first`,
-  );
 }
 
 function refuseTaken({ durable: { dataservice, identities } }: StepContext, name: HostName): ClusterResponse | null {

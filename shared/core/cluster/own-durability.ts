@@ -5,7 +5,6 @@
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { parseSyncStandbyCount } from "../../domain/standby-names.ts";
-import { withNames } from "./engines.ts";
 import type { ClusterState } from "./state.ts";
 
 export function isOwnDurability({ code }: ProblemReport): boolean {
@@ -22,7 +21,7 @@ export function findOwnDurability(
 ): { setting: string; k: number; standbys: string[] | null } | null {
   const report = live.hosts[name]?.poll.server?.health.troubles.find(isOwnDurability);
   if (!report) return null;
-  const { code, detail, names } = withNames(report);
+  const { code, detail, names = [] } = report;
   return code === "own-semi-sync"
     ? { setting: names[0] ?? "", k: Number(names[1]) || 1, standbys: null }
     : { setting: "synchronous_standby_names", k: parseSyncStandbyCount(detail), standbys: names };

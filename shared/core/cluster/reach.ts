@@ -3,12 +3,11 @@
  * replication between any two members. Open sessions and streams prove neither. A replica's wrong address, a changed
  * password or a lost login rule would otherwise show only at a promotion.
  *
- * Hosts with only a connector do not probe, nor do agents before protocol version 4. Any server that answers at a
+ * Hosts with only a connector do not probe. Any server that answers at a
  * member's address counts as that member's. Spec: REACH-1, REACH-4
  */
 import type { MemberName } from "../../domain/names.ts";
 import type { ProblemReport, ReachOrder } from "../../domain/messages.ts";
-import { KNOWS_OWN_REACH } from "../../domain/protocol-history.ts";
 import type { ReachResult } from "../../domain/reach.ts";
 import { isReporting, streamsFrom } from "./datasources.ts";
 import { possibleAcknowledgers, expectedAcknowledgers } from "./durability/placement.ts";
@@ -126,7 +125,6 @@ function buildReachOrder(state: ClusterState, from: MemberName, to: MemberName):
   const poll = state.live.hosts[to]?.poll;
   if (poll?.server?.report.state !== "running" || !isReporting(state, to)) return null;
   if (state.durable.phase.kind === "founding") return null;
-  if (from === to && poll.protocol < KNOWS_OWN_REACH) return null;
   const reason = findProbeReason(state, from, to);
   const server = { member: to, ...poll.server.endpoint };
   return {

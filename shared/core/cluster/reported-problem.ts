@@ -5,7 +5,7 @@ import { type Problem, buildFromRow } from "../../domain/problems/declare.ts";
 import { AS_REPORTED, SERVER_PROBLEMS, type ServerProblemCode } from "../../domain/problems/servers.ts";
 import { activePrimary } from "./datasources.ts";
 import { repairFacts } from "./durability/too-few.ts";
-import { getEngineFacts, withNames } from "./engines.ts";
+import { getEngineFacts } from "./engines.ts";
 import { findRefusal } from "./reach.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -21,7 +21,7 @@ export function listReports(state: ClusterState, member: MemberName): ProblemRep
  * agent monitors (agent/engine/conditions.ts), and keeps the agent's own text.
  */
 export function reportedProblem(state: ClusterState, member: MemberName, report: ProblemReport): Problem {
-  const { code, detail: said, names, remedy: advice = "" } = withNames(report);
+  const { code, detail: said, names = [], remedy: advice = "" } = report;
   const { title: engine, log } = getEngineFacts(state, member);
   const { policy, settings } = state.durable;
   const automatic = code === "slot-let-go" && policy === "automatic" && settings.autoRebuild && { isAutomatic: true };

@@ -1087,7 +1087,6 @@ export interface RequestRefusal {
     | "coordinator-standby"
     | "not-supported"
     | "config-refused"
-    | "agent-too-old"
     | "wrong-state";
   detail: string;
   /** With `loss-not-accepted`: the possible loss. The operator consents to it by sending it back as `acceptLoss`. */

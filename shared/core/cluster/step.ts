@@ -8,7 +8,6 @@
  * `reconcile` decide what follows, and builds the reply. Failovers are decided in failover/phases.ts.
  */
 import type { Poll } from "../../domain/messages.ts";
-import { KNOWS_INSTALLATIONS } from "../../domain/protocol-history.ts";
 import { duplicateAgentRefusal, refusePoll } from "./identity/admission.ts";
 import { handleRequest } from "./requests/commands.ts";
 import { switchBeforeStop } from "./requests/host-order.ts";
@@ -104,10 +103,6 @@ function processPoll(ctx: StepContext, { poll: known, voucher = null }: PollEven
   forgetOldSystem(ctx, sent);
   // The end of a takeover clears all reports, so the poll that completes it is recorded again.
   if (confirmTakeover(ctx)) recordPoll(ctx, poll, voucher);
-  // While this coordinator is taking over, it grants no lease, so the primary needs its replicas' promises. Agents of
-  // earlier versions ask for promises only if their poll fails. So they are refused, instead of getting a reply without
-  // a lease.
-  if (!isDeciding(ctx) && poll.protocol < KNOWS_INSTALLATIONS) return refuseNotDeciding(ctx);
   reconcile(ctx);
   // If the primary's host is shutting down, a planned switch avoids the failover.
   if (switchBeforeStop(ctx, poll.host)) reconcile(ctx);

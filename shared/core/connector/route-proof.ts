@@ -92,8 +92,8 @@ function acceptRouteWithReportTime(
  * Whether the target was found down after its agent's last report. Every server starts read-only, so the next server to
  * answer there is not a primary, even though the route has not expired.
  *
- * A connector that no client used while the server was down has not noticed, and neither has one of protocol version 1
- * or 2. It leads to the read-only server until the agent reports or the route expires. Spec: DOOR-7
+ * A connector that no client used while the server was down has not noticed.
+ * It leads to the read-only server until the agent reports or the route expires. Spec: DOOR-7
  */
 function wasDownSinceReport({ heardMs = Infinity, downMs = -Infinity }: RouteState): boolean {
   return heardMs <= downMs;

@@ -126,8 +126,7 @@ export function listUncompared(state: MemberState, { answers }: PromiseRound): M
 }
 
 /**
- * Starts the round's epoch, with a lease that rests on its promises. Returns whether the promotion has begun. The
- * members that promise need protocol version 5 for this.
+ * Starts the round's epoch, with a lease that rests on its promises. Returns whether the promotion has begun.
  */
 export function openLocalEpoch(ctx: StepContext, round: PromiseRound): boolean {
   const { epoch, since } = round;

@@ -8,7 +8,7 @@
  *
  * The primary holds long promises only in memory. When the coordinator is back, it asks the primary to "return" them,
  * that is, to stop relying on them. It then tells each giver that this is done. An agent that restarts loses the long
- * promises that it held. Agents before protocol version 5 neither give nor get any. Spec: ALONE-8
+ * promises that it held. Spec: ALONE-8
  */
 import { type Clocks, clocksAfter, smallestElapsedMs } from "../../domain/clocks.ts";
 import type { Reply } from "../../domain/messages.ts";

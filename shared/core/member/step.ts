@@ -570,7 +570,7 @@ function finishTask(ctx: StepContext, event: Extract<MemberEvent, { kind: "finis
  * Fences after a failed promotion, because the server may have become writable all the same. In AUTOMATIC it stays
  * stopped until the coordinator starts it, because the next candidate may first need to fetch the end of its log.
  *
- * Under the other policies, and before protocol version 5, it is started at once, and nothing can be fetched from it.
+ * Under the other policies it is started at once, and nothing can be fetched from it.
  * Spec: CHOOSE-10
  */
 function fenceFailedPromotion(ctx: StepContext, epoch: number): void {

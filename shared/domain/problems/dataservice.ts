@@ -113,8 +113,8 @@ export const BOOTSTRAP_PROBLEMS = {
   ),
   "not-synchronous": bootstrapRow(
     () =>
-      "a commit of MariaDB can wait for one replica only: delete the dataservice, and create it again with `--sync 1`. On MySQL, upgrade the agents that are older than 0.3.0",
-    "MariaDB and MySQL.",
+      "a commit of MariaDB can wait for one replica only: delete the dataservice, and create it again with `--sync 1`",
+    "MariaDB.",
   ),
 };
 
@@ -181,7 +181,7 @@ export const COORDINATOR_PROBLEMS = {
   }),
   "standby-unknown": standbyRow({
     detail: ({ url, hosts }) => `The address of the standby coordinator, ${url}, is unknown to ${joinWithAnd(hosts)}.`,
-    remedy: () => "If this lasts, upgrade the agent there to 0.3.0, or read its log.",
+    remedy: () => "If this lasts, read the agent's log there.",
     severity: "info",
     note: "Agents learn it with their next poll. The standby cannot take over before.",
   }),
@@ -384,13 +384,4 @@ export const FAILOVER_RISKS = {
   }),
   "check-missing": staleCheckRow(UNCHECKED, { age: null }),
   "check-old": staleCheckRow(UNCHECKED),
-  "check-unsupported": staleCheckRow(
-    {
-      detail: (facts) => `${describeLastCheck(facts)}: agents before version 0.3 report no checks.`,
-      remedy: RUN_CHECK_MANUALLY,
-      severity: "info",
-      note: "Advisory. It appears during an upgrade.",
-    },
-    { age: null },
-  ),
 };

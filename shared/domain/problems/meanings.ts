@@ -228,7 +228,6 @@ export const MEANINGS = defineMeanings({
   "check-timed-out": { writes: "continue", validate: "fails", defect: null },
   "check-missing": { writes: "continue", validate: "fails", defect: null },
   "check-old": { writes: "continue", validate: "fails", defect: null },
-  "check-unsupported": { writes: "continue", validate: "fails", defect: null },
   "collation-mismatch": { writes: "continue", validate: "fails", defect: ["wrong-results", "has indexes that another version of a collation has built"] },
   "members-differ": { writes: "continue", validate: "fails", defect: ["other-settings", "is not configured like the primary"] },
   "members-differ-slightly": { writes: "continue", validate: "fails", defect: null },

@@ -456,24 +456,19 @@ export const MEMBER_PROBLEMS = {
     member: string;
     source: string;
     progress: string | null;
-    cancel: "now" | "later" | "never";
+    cancel: "now" | "later";
     isRewind?: boolean;
   }>({
     member: "db2",
     source: "db3",
     progress: "31.4 of 80.2 GB, about 14 min left",
-    /**
-     * Whether `cancel` can stop the copy. `later`: right now it would cancel another operation. `never`: the agent is
-     * too old.
-     */
+    /** Whether `cancel` can stop the copy. `later`: right now it would cancel another operation. */
     cancel: "now",
   })({
     detail: ({ member, source, progress, isRewind }) =>
       `The data of ${member} is being ${isRewind ? "rewound by pg_rewind from" : "rebuilt as a clone of"} ${source}${progress === null ? "" : `: ${progress}`}.`,
     remedy: ({ cancel }) =>
-      cancel === "never"
-        ? ""
-        : advise`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} stops the rebuild.`,
+      advise`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} stops the rebuild.`,
     severity: "info",
     note: "One replica is missing until it ends.",
   }),

@@ -1,24 +1,31 @@
-/** The console of each release reads a dataservice that uses what has been added since. */
+/** The console of the previous release reads a dataservice that uses what has been added since. */
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { afterAll, describe, expect, vi } from "vitest";
-import { commitOf, RELEASED } from "../../fixtures/released/read.ts";
+import { commitOf, PREVIOUS } from "../../fixtures/released/read.ts";
 import { listenOn } from "../../unit/agent/peer/asking.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import { runToEnd } from "../../support/harness/rex.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { checkOutAgent } from "./code.ts";
 
-/** The reading commands that each release has added. */
-const ADDED = [
+const READING = [
   ["ls", "members", "ping", "events", "operations", "operations 2", "token ls", "webhook ls"],
   ["ls db1", "ls -l", "settings", "why", "why db3", "member ls", "router ls", "webhook deliveries WEBHOOK"],
-  ["services", "use alpha", "show topology", "backups", "site ls"],
-  ["config", "router ca"],
-  ["incidents", "incidents last"],
-];
-/** The same for those whose exit status is 1 if they find something. */
-const ADDED_CHECKS = [[], ["validate"], [], ["validate --cached --production", "config diff"]];
+  [
+    "services",
+    "use alpha",
+    "show topology",
+    "backups",
+    "site ls",
+    "config",
+    "router ca",
+    "incidents",
+    "incidents last",
+  ],
+].flat();
+/** The commands whose exit status is 1 if they find something. */
+const CHECKS = ["validate", "validate --cached --production", "config diff"];
 
 /** What the releases have added to a dataservice, beside its webhooks, a failover and a restart. */
 const FEATURES = [
@@ -71,21 +78,20 @@ test.beforeAll(async ({ stage }) => {
 
 afterAll(() => receiver.close());
 
-describe.each(RELEASED)("version %s", (version) => {
+describe.each(PREVIOUS)("version %s", (version) => {
   test("that release's console runs every read-only command against the current coordinator", async ({ stage }) => {
     const rex = checkOutAgent(commitOf(version), join(stage.tempdir, `released-${version}`));
-    const stdin = `${ADDED.slice(0, Number(version)).flat().join("\n").replace("WEBHOOK", webhook)}\n`;
+    const stdin = `${READING.join("\n").replace("WEBHOOK", webhook)}\n`;
     const options = { ...RUN, environment: cluster.rexEnvironment() };
     const ended = await runToEnd(process.execPath, [rex], { ...options, stdin });
     expect(ended.stderr).not.toMatch(/error/i);
     expect(ended).toMatchObject({ status: 0, stdout: expect.stringContaining("/heartbeat") as string });
-    for (const line of ADDED_CHECKS.slice(0, Number(version)).flat()) {
+    for (const line of CHECKS) {
       const { status, stdout, stderr } = await runToEnd(process.execPath, [rex, ...line.split(" ")], options);
       expect([0, 1]).toContain(status);
       expect(stdout + stderr).not.toMatch(/documented shape|TypeError|undefined|\[object/);
       expect(stdout).toContain("db");
     }
-    if (version === "1") return;
     await mustAcceptSettings((await runToEnd(process.execPath, [rex, "--json", "settings"], options)).stdout);
   });
 });

@@ -1,7 +1,4 @@
-/**
- * The peer channel of each released version beside today's, in both directions. Versions 1 and 2 do not encrypt, and are refused.
- * Spec: PEER-4
- */
+/** The peer channel of the previous release beside today's, in both directions. Spec: PEER-4 */
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -11,14 +8,14 @@ import { PassThrough } from "node:stream";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import { KEY, listenOn, REQUEST, ROUTE } from "../../unit/agent/peer/asking.ts";
-import { commitOf, RELEASED } from "../../fixtures/released/read.ts";
+import { commitOf, PREVIOUS } from "../../fixtures/released/read.ts";
 import { checkOutAgent } from "./code.ts";
 
 const WITHIN_MS = 20_000;
 const PIECE = Buffer.from("the end of the log");
 const WANTED = { epoch: 2, until: { timeline: 1, lsn: "0/3000700" }, from: "0/3000000", bytes: 0x700 };
 
-describe.each(RELEASED)("version %s", (version) => {
+describe.each(PREVIOUS)("version %s", (version) => {
   let directory: string;
   const channels = new Map<string, PeerChannel>();
   const nudged = new Set<string>();
@@ -29,16 +26,13 @@ describe.each(RELEASED)("version %s", (version) => {
     const root = dirname(dirname(checkOutAgent(commitOf(version), join(directory, "code"))));
     // Its tsconfig files name this one.
     writeFileSync(join(root, "tsconfig.base.json"), "{}");
-    const folder = Number(version) < 5 ? "agent/peer" : "agent/member/peer";
-    const released = (await import(join(root, folder, "channel.ts"))) as { PeerChannel: typeof PeerChannel };
+    const released = (await import(join(root, "agent/member/peer/channel.ts"))) as { PeerChannel: typeof PeerChannel };
     coordinator = await listenOn(createServer((socket) => socket.pipe(socket)));
     const handlers = { onPromise: async () => null, route: () => ROUTE, giveTail: async () => PIECE };
     for (const [self, channel] of Object.entries({ released: released.PeerChannel, today: PeerChannel })) {
-      // Released versions take the address, today's a function.
       const address = { host: "127.0.0.1", port: coordinator.port };
-      const place = { self, host: "127.0.0.1", port: 0, coordinator: Object.assign(() => address, address) };
-      // Version 1 calls its handlers `desk`.
-      const options = { ...place, handlers, desk: handlers, onNudge: () => void nudged.add(self), onFailure() {} };
+      const place = { self, host: "127.0.0.1", port: 0, coordinator: () => address };
+      const options = { ...place, handlers, onNudge: () => void nudged.add(self), onFailure() {} };
       channels.set(self, await channel.open(options));
     }
     const peers = [...channels].map(([host, { endpoint }]) => ({ host, endpoint }));
@@ -56,12 +50,10 @@ describe.each(RELEASED)("version %s", (version) => {
     ["today", "released"],
     ["released", "today"],
   ])(
-    "every kind of request between agents works from an agent of version '%s' to one of version '%s', if both encrypt",
+    "every kind of request between agents works from an agent of version '%s' to one of version '%s'",
     async (from, to) => {
       const [asker, { endpoint }] = [channels.get(from)!, channels.get(to)!];
-      const fetched = await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS).catch(() => "refused");
-      expect(fetched).toEqual(Number(version) < 3 ? "refused" : PIECE);
-      if (fetched === "refused") return;
+      expect(await asker.fetchTail({ host: to, endpoint }, WANTED, WITHIN_MS)).toEqual(PIECE);
       expect(await new Promise((resolve) => asker.askPromises([to], { ...REQUEST, holder: from }, resolve))).toBe(to);
       await expect.poll(() => asker.askRoute(to), { timeout: WITHIN_MS }).toEqual(ROUTE);
       const tunnel = await asker.detours()[0]!(AbortSignal.timeout(WITHIN_MS));
@@ -72,10 +64,9 @@ describe.each(RELEASED)("version %s", (version) => {
     },
   );
 
-  test("the current agent refuses to request a clone from that release's agent if that release does not encrypt traffic between agents", async () => {
+  test("the current agent's request for a clone reaches that release's agent", async () => {
     const signal = AbortSignal.timeout(WITHIN_MS);
     const request = { password: "secret", into: new PassThrough(), signal, onWait() {}, onBytes() {} };
-    const refusal = Number(version) < 3 ? "TLS handshake" : "it has no MariaDB server";
-    await expect(channels.get("today")!.fetchCopy("released", request)).rejects.toThrow(refusal);
+    await expect(channels.get("today")!.fetchCopy("released", request)).rejects.toThrow("it has no MariaDB server");
   });
 });

@@ -7,7 +7,8 @@ import type { Deliveries, Status } from "#shared/protocol/api.ts";
 import type { Client } from "../../../cli/client.ts";
 import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { readApi, readExchanges, RELEASED, releasedPath, replySchema } from "../../fixtures/released/read.ts";
+import { readApi, readExchanges, PREVIOUS, RELEASED, releasedPath, replySchema } from "../../fixtures/released/read.ts";
+import { OLDEST_PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 const ANSWER_MS = 20_000;
 const RUN_MS = 120_000;
@@ -100,8 +101,8 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     expect([...pending, ...dead].map(({ type }) => type)).toEqual(["token-created"]);
   });
 
-  test("lets the current coordinator answer every enrolled agent with replies that the agent's version accepts", async () => {
-    const schema = replySchema(version);
+  test("lets the current coordinator answer every enrolled agent, once that speaks the previous release's protocol", async () => {
+    const schema = replySchema(PREVIOUS[0] ?? "");
     const last = new Map(readExchanges(version).map((each) => [`${each.poll.dataservice}/${each.poll.host}`, each]));
     const tokens = new Map(
       dataservices.flatMap(({ status, agents }) =>
@@ -116,7 +117,19 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
     for (const turn of [1, 2, 3, 4]) {
       for (const [agent, { poll }] of last) {
         const installation = confirmed.get(agent);
-        const next = { ...poll, seq: poll.seq + turn, leaseRemainingMs: poll.leaseRemainingMs && 1, installation };
+        const server = poll.server && {
+          ...poll.server,
+          health: undefined,
+          ...(PREVIOUS.includes(version) && poll.server),
+        };
+        const next = {
+          ...poll,
+          protocol: OLDEST_PROTOCOL_VERSION,
+          server,
+          seq: poll.seq + turn,
+          leaseRemainingMs: poll.leaseRemainingMs && 1,
+          installation,
+        };
         const reply = await ask<Reply>(`${poll.dataservice}/poll`, tokens.get(agent) ?? "", next);
         const { error } = schema.safeParse(reply);
         expect(error && z.prettifyError(error)).toBeUndefined();

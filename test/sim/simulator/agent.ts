@@ -32,7 +32,7 @@ import type { Random } from "./random.ts";
 import type { Scenario } from "./scenario.ts";
 import type { Appointment, World } from "./world.ts";
 import { type AskPeer, Listeners } from "./listeners.ts";
-import { isUnreadable, releasedPoll, toRequestFor } from "./released-agents.ts";
+import { isUnreadable } from "./released-agents.ts";
 import { Connector } from "./connector.ts";
 
 /** How late a timer of a busy process may fire. */
@@ -269,7 +269,7 @@ export class Agent {
         const { releasedProtocol } = this.#host;
         const numbered = this.#seqBefore === 0 ? poll : { ...poll, seq: poll.seq + this.#seqBefore };
         if (!this.#diesHere())
-          this.#poll(releasedProtocol ? releasedPoll(numbered, releasedProtocol) : numbered, ...rest);
+          this.#poll(releasedProtocol ? { ...numbered, protocol: releasedProtocol } : numbered, ...rest);
       },
       letsClientsThrough: () => this.listeners?.routes.letsClientsThrough ?? false,
       nudge: (hosts) => {
@@ -368,18 +368,15 @@ export class Agent {
 
   #askPromises(...[of, request, onPromise, onRefusal]: Parameters<AskPromises>): void {
     const { network, hosts, checkers } = this.#ports;
-    const { name, releasedProtocol } = this.#host;
+    const { name } = this.#host;
     for (const peer of hosts.filter((host) => of.includes(host.name))) {
-      const asked = toRequestFor(request, { asker: releasedProtocol, giver: peer.releasedProtocol });
-      const respond = (answer: PromiseResponse | "agent-too-old" | null): void => {
+      const respond = (answer: PromiseResponse | null): void => {
         if (answer === null) return;
         if (typeof answer !== "string" && request.purpose !== "trial") checkers.promised(peer);
         const hear = () => (typeof answer === "string" ? onRefusal(peer.name, answer) : onPromise(peer.name, answer));
         network.send(peer.name, name, () => this.act(hear));
       };
-      network.send(name, peer.name, () =>
-        peer.agent?.act(() => (asked ? peer.agent?.promise(asked, respond) : respond("agent-too-old"))),
-      );
+      network.send(name, peer.name, () => peer.agent?.act(() => peer.agent?.promise(request, respond)));
     }
   }
 
@@ -390,8 +387,8 @@ export class Agent {
 
   /** An operator types `rex agent continue` on this host. */
   continueWithout(members: string[]): void {
-    const { name, isHalted, releasedProtocol } = this.#host;
-    if (!this.isAlive || isHalted || releasedProtocol) return;
+    const { name, isHalted } = this.#host;
+    if (!this.isAlive || isHalted) return;
     this.#shell?.continueWithout(members, (answer) =>
       this.#ports.world.note("operator", `continue on ${name}: ${JSON.stringify(answer)}`),
     );
@@ -410,7 +407,7 @@ export class Agent {
   /** Sends a poll. The first answer counts. */
   #poll(...[poll, isAlone, then, onLate]: Parameters<ShellPorts["poll"]>): void {
     const { coordinator, network, checkers, scenario } = this.#ports;
-    const { name, clock, releasedProtocol } = this.#host;
+    const { name, clock } = this.#host;
     let isOver = false;
     let refusalCode: string | undefined;
     const settle = (reply: Reply | null, isRefused = false): void => {
@@ -420,7 +417,7 @@ export class Agent {
     };
     const hear = (reply: Reply | null): void => {
       if (!isOver) return settle(reply, reply === null);
-      if (!reply || releasedProtocol) return;
+      if (!reply) return;
       const isAwaited = clock.read().monoMs - poll.clocks.monoMs < LATE_REPLY_TIMEOUT_MS;
       if (isAwaited && poll.seq > (this.state?.live.answeredSeq ?? 0)) this.#hear(poll, reply, onLate);
       else if (scenario.hasLateReplies) this.#hearLate(reply, poll.clocks);

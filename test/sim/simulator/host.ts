@@ -85,14 +85,14 @@ export class Host {
     return this.disk.written.founded;
   }
 
-  /** The protocol version of its agent, if that is of an earlier release. */
+  /** The protocol version of its agent, if that is of the previous release. */
   get releasedProtocol(): number | undefined {
     return this.#ports.scenario.releasedAgents?.[this.name];
   }
 
   /** A reboot keeps it, and a copy has another. */
   get machine(): string | undefined {
-    return this.#ports.scenario.knowsMachines && !this.releasedProtocol ? `machine of ${this.name}` : undefined;
+    return this.#ports.scenario.knowsMachines ? `machine of ${this.name}` : undefined;
   }
 
   /** The location of the agent's state under this boot. A copy of a running machine has the same one. */

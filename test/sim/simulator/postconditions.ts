@@ -6,7 +6,6 @@ import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.t
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
 import { JOB_NOUNS, type JobRecord, type ListedJobKind } from "#shared/domain/jobs.ts";
-import { KNOWS_INSTALLATIONS } from "#shared/domain/protocol-history.ts";
 import { isSameVersion, NO_CONFIG } from "#shared/domain/server-config.ts";
 import { READ_AT_START } from "./server-config.ts";
 import type { Host } from "./host.ts";
@@ -180,8 +179,6 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
   "coordinator-obeyed": ({ hosts, force, before: { phase }, after: { installation } }) =>
     hosts
       .filter(({ name }) => !force && phase.kind === "reigning" && phase.primary === name)
-      // An older agent can only show that it was given this address (ONE-3).
-      .filter(({ releasedProtocol = KNOWS_INSTALLATIONS }) => releasedProtocol >= KNOWS_INSTALLATIONS)
       .map((host) => ({
         what: `${host.name} has chosen this coordinator`,
         holds: () => (host.disk.synced.installation?.number ?? 0) >= installation.number,

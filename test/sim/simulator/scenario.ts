@@ -11,6 +11,7 @@ import { RATE_ERROR } from "./clock.ts";
 import { FAIR_WEATHER, type Weather } from "./network.ts";
 import { seededRandom, type Random } from "./random.ts";
 import type { Script } from "./script.ts";
+import { OLDEST_PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 export const FAULT_KINDS = [
   "agent-partition",
@@ -164,7 +165,7 @@ export interface Scenario {
   script?: (script: Script) => void;
   /** The longest disturbance of a course; by default what the timing tolerates. */
   maxDisturbanceMs?: number;
-  /** The protocol versions of the hosts whose agents are of earlier releases. */
+  /** The protocol versions of the hosts whose agents are of the previous release. */
   releasedAgents?: Record<string, number>;
   /** Whether agents can tell a reboot of their machine from a copy of it. */
   knowsMachines: boolean;
@@ -276,13 +277,13 @@ export function scenarioOf(seed: number): Scenario {
 }
 
 /**
- * What a seed adds in its own world: two in five have the default timing, and one in four has agents of earlier releases. Named
+ * What a seed adds in its own world: two in five have the default timing, and one in four has agents of the previous release. Named
  * worlds are made for the timing `medium`, under which more leases end in the same time.
  */
 export function withVersions(scenario: Scenario): Scenario {
   const random = seededRandom(scenario.seed).fork("versions");
   const released = random.chance(1 / 4) ? scenario.members.filter(() => random.chance(0.6)) : [];
-  const releasedAgents = Object.fromEntries(released.map(({ name }) => [name, random.pick([1, 2, 3, 4, 4])]));
+  const releasedAgents = Object.fromEntries(released.map(({ name }) => [name, random.pick([OLDEST_PROTOCOL_VERSION])]));
   if (!random.chance(2 / 5)) return { ...scenario, releasedAgents };
   const { takeoverMs, promoteMs } = DEFAULT_SETTINGS;
   const settings = { ...scenario.settings, ...TIMINGS.default, takeoverMs, promoteMs };

@@ -31,7 +31,7 @@ let password: string;
 
 beforeAll(async () => {
   podman = await openPodman();
-  checkout = await prepare(podman, await checkOutRelease("31e6e0c1", join(podman.directory, "released")));
+  checkout = await prepare(podman, await checkOutRelease("dd9fd441", join(podman.directory, "released")));
   project = new Project(podman, checkout);
 }, 1_200_000);
 afterAll(() => {
@@ -64,7 +64,7 @@ test(
     const ca = await podman.type(`${ON_COORDINATOR} ${CA}`);
     observer = new Observer(podman, { url: "https://localhost:8787", ca, token });
     writer = new Writer(podman, "postgres", password);
-    expect(listVersions(await expectWhole("start"))).toEqual(Array(5).fill("0.6.0"));
+    expect(listVersions(await expectWhole("start"))).toEqual(Array(5).fill("0.7.0"));
   },
 );
 

@@ -13,7 +13,7 @@ import { notYet, until } from "../../support/harness/until.ts";
 import { CLOUDFLARE_PAGE as page, PairOnCloudflare } from "./cloudflare-pair.ts";
 import { listRunningVersions } from "./upgrade-packages.ts";
 
-const [VERSION, COMMIT] = ["0.6.0", "31e6e0c1"];
+const [VERSION, COMMIT] = ["0.7.0", "dd9fd441"];
 
 describe(`an upgrade of the pair from ${VERSION} by npm run deploy`, { timeout: 900_000 }, () => {
   let two: PairOnCloudflare;

@@ -13,7 +13,7 @@ export async function listRunningVersions(company: Company): Promise<(string | u
   return [coordinator, ...datasources.map(({ manager }) => manager), ...routers].map(({ version }) => version);
 }
 
-async function typeExample(company: Company, name: string, fillIn = (line: string, _host: string) => line) {
+export async function typeExample(company: Company, name: string, fillIn = (line: string, _host: string) => line) {
   const { hosts, commands } = example(name);
   for (const host of hosts) for (const line of commands) await company.at[host].type(fillIn(line, host));
 }
@@ -31,7 +31,7 @@ function readSetupFiles(company: Company): Promise<string[]> {
   );
 }
 
-async function expectFailover(company: Company): Promise<void> {
+export async function expectFailover(company: Company): Promise<void> {
   const { primary } = await company.settled();
   await company.losesNothing("failover", async () => {
     await primary.type("kill -9 $(pgrep -ox postgres)");
@@ -120,33 +120,6 @@ export function testUpgrade(version: string, commit: string): void {
     });
 
     test("after the upgrade, a crash of the primary causes a failover", () => expectFailover(get()));
-
-    // From 0.7.0 on, an agent reads what a newer one has recorded.
-    test.for(version < "0.7" ? [version] : [])(
-      "the manual's steps return a replica to the previous release, even if that release rejects the agent's state file",
-      { timeout: 600_000 },
-      async () => {
-        const company = get();
-        const { mon1, app1, db1, db2, db3 } = company.at;
-        const { primary, replica } = await company.settled();
-        // Without a coordinator the agents start their servers, and record that. The other replica gets to report it.
-        for (const host of [app1, mon1]) await host.type("systemctl stop interrex-coordinator");
-        const replicas = [db1, db2, db3].filter((host) => host !== primary);
-        for (const host of replicas) await host.type("kill -9 $(pgrep -ox postgres)");
-        for (const host of replicas) await company.shows(host, "cat /var/lib/interrex/state.json", /"journal"/);
-        await replica.type("systemctl stop interrex-agent");
-        for (const host of [mon1, app1]) await host.type("systemctl start interrex-coordinator");
-        const [install = "", setUp] = example("roll-back-agents").commands;
-        await company.losesNothing("rollback with a rejected state", async () => {
-          await replica.type(fillIn(install, replica.name));
-          expect(await replica.type(`! ${setUp} 2>&1`)).toContain("of another format");
-          for (const line of example("roll-back-state").commands) await replica.type(line);
-          await company.shows(mon1, "rex ls", /was lost or replaced/);
-          await company.rex(`datasource ${replica.name} recover --force --yes`);
-        });
-        expect((await company.settled()).primary.name).toBe(primary.name);
-      },
-    );
 
     // The backup is from before that failover, so it names the wrong primary.
     test(

@@ -20,7 +20,7 @@ const RUNS = runsOf(150, process.env["FUZZ_RUNS"]);
 const HEAD = { id: "9.db1.x", op: 9, epoch: 1, deadlineMs: 1_000 };
 const UPSTREAM = { member: "db2", host: "db2.example", port: 5432 };
 const REPLY: Reply = {
-  protocol: 1,
+  protocol: PROTOCOL_VERSION,
   answersSeq: 1_000,
   nonce: "1.1",
   version: 30,

@@ -90,7 +90,7 @@ export const ALONE_FAULTS: readonly Fault[] = [
     rule: "ALONE-11",
     what: "a member is elected of which the last primary has never heard",
     file: "shared/core/cluster/lease/electorate.ts",
-    search: "return !mayResume ||",
+    search: "return primary === null || name === primary ||",
     replace: "return true ||",
     tests,
   },

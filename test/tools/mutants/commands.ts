@@ -45,7 +45,7 @@ export const COMMAND_FAULTS: Fault[] = [
     rule: "COMMAND-2",
     what: "a token counts as revoked while the other agents still give their promises to its host",
     file: CONFIRMATIONS,
-    search: "(!hasVersion || poll.protocol < KNOWS_BARS)",
+    search: "host !== awaited.host && !hasVersion",
     replace: "false",
     world: "commands",
   },

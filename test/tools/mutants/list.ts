@@ -216,8 +216,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "POLL-4",
     what: "a command leaves without a write of its own",
     file: GOALS,
-    search: "  ctx.confirm = true;\n  return [withStallLimit(ctx, poll, withDemotion(ctx, poll, command))];",
-    replace: "  return [withStallLimit(ctx, poll, withDemotion(ctx, poll, command))];",
+    search: "  ctx.confirm = true;\n  return [withStallLimit(ctx, withDemotion(ctx, poll, command))];",
+    replace: "  return [withStallLimit(ctx, withDemotion(ctx, poll, command))];",
   },
   {
     id: "unconfirmed-end",

@@ -2,7 +2,6 @@
 import type { Fault } from "./fault.ts";
 
 const AT_WORK = "shared/core/cluster/failover/slow-candidates.ts";
-const BARRED = "shared/core/cluster/identity/barred-hosts.ts";
 const CANDIDATES = "shared/core/cluster/failover/candidates.ts";
 const PLACEMENT = "shared/core/cluster/durability/placement.ts";
 const RAISED = "shared/core/cluster/problems/raised.ts";
@@ -186,7 +185,7 @@ export const REACH_FAULTS: Fault[] = [
     rule: "TOKEN-5",
     what: "the peers of a revoked host are not told",
     file: REPLY,
-    search: "...barredFor(ctx, poll),",
+    search: "...barredFor(ctx),",
     replace: "",
     tests: OF_BARS,
   },
@@ -259,15 +258,6 @@ export const REACH_FAULTS: Fault[] = [
     what: "a removed host is not barred",
     file: "shared/core/cluster/hosts.ts",
     search: "barHost(ctx, name);",
-    replace: "",
-    tests: OF_BARS,
-  },
-  {
-    id: "bars-told-to-released",
-    rule: "TOKEN-5",
-    what: "a released agent gets a field that it refuses",
-    file: BARRED,
-    search: " && protocol >= KNOWS_BARS",
     replace: "",
     tests: OF_BARS,
   },

@@ -3,9 +3,10 @@ import { createHmac } from "node:crypto";
 import type { IncomingMessage, RequestListener, ServerResponse } from "node:http";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { REPLY_SIGNATURE_HEADER, buildSignedReplyText } from "#shared/protocol/reply-signature.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 export const EMPTY_REPLY: Reply = {
-  protocol: 1,
+  protocol: PROTOCOL_VERSION,
   answersSeq: 1,
   nonce: "1.1",
   version: 1,

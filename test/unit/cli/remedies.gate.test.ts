@@ -123,8 +123,10 @@ const policy = (cluster: Cluster, to: "manual" | "maintenance") => {
   ask(cluster, { kind: "set-policy", policy: to });
   live(cluster, 2_000);
 };
-const trouble = (cluster: Cluster, host: string, code: ProblemCode | null, detail = "") =>
-  say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles: code === null ? [] : [{ code, detail }] } } });
+const trouble = (cluster: Cluster, host: string, code: ProblemCode | null, detail = "", names: string[] = []) =>
+  say(cluster, host, {
+    server: { health: { ...UNKNOWN_HEALTH, troubles: code === null ? [] : [{ code, detail, names }] } },
+  });
 
 /** The primary's host is lost before any replica has acknowledged a commit. */
 function loneCommitsLost(scene: Scene): void {
@@ -658,7 +660,7 @@ const CASES: Case[] = [
   {
     code: "own-standby-names",
     typed: ["set durability sync 1"],
-    provoke: ({ cluster }) => trouble(cluster, "db1", "own-standby-names", "replica1"),
+    provoke: ({ cluster }) => trouble(cluster, "db1", "own-standby-names", "replica1", ["replica1"]),
   },
   {
     code: "own-semi-sync",
@@ -749,7 +751,6 @@ const CASES: Case[] = [
 test.each(CASES)("the problem $code is resolved by its printed remedy $typed", async (one) => {
   const { typed, provoke, first, last, member = "", withinMs = 2_000 } = one;
   const scene: Scene = { cluster: runningCluster(), fault: {}, failures: [] };
-  for (const host of [...MEMBERS, ROUTER]) say(scene.cluster, host, { protocol: 2 });
   live(scene.cluster, 3_000);
   await provoke(scene);
   const { cluster } = scene;

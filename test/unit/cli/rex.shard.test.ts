@@ -841,14 +841,6 @@ describe("why and validate", () => {
     const { status, out } = await run(["validate", "--json"]);
     expect([status, JSON.parse(out)]).toMatchObject([1, { ready: false, findings: [FINDING] }]);
   });
-
-  it("`validate` warns that no host was checked if the coordinator is too old", async () => {
-    answer({ ...READINESS, warnings: undefined });
-    expect(await run(["validate"])).toMatchObject({
-      status: 0,
-      out: expect.stringContaining("\nWARNINGS:\n* No host was checked"),
-    });
-  });
 });
 
 describe("connections and routers", () => {

@@ -9,8 +9,8 @@ import { zStatus } from "#shared/protocol/api.ts";
 import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { PLAIN_LS, renderLs } from "../../../cli/render/ls.ts";
 import { renderReadiness } from "../../../cli/render/problems.ts";
-import { type Cluster, MEMBERS, pass, poll, REPLICAS, ROUTER, runningCluster, send } from "../core/builders.ts";
-import { live, say } from "../core/living.ts";
+import { type Cluster, pass, poll, REPLICAS, ROUTER, runningCluster, send } from "../core/builders.ts";
+import { live } from "../core/living.ts";
 
 const at = (host: string) => ({ url: `https://${host}`, ca: null });
 const PAIR: StandbyPair = { id: 7, own: at("mon1"), other: at("mon2"), isEnded: false };
@@ -18,7 +18,6 @@ const PAIR: StandbyPair = { id: 7, own: at("mon1"), other: at("mon2"), isEnded: 
 function paired(): Cluster {
   const first = runningCluster();
   send(first, { kind: "paired", pair: PAIR, other: null });
-  for (const host of [...MEMBERS, ROUTER]) say(first, host, { protocol: 3 });
   live(first, 3_000);
   return first;
 }
@@ -69,7 +68,13 @@ test("a removed standby coordinator lists its removal as its only problem, even 
 
 test("`validate` does not say that the standby coordinator would take over while a host cannot reach that standby", () => {
   const ready = { ...evaluateReadiness(paired().state), findings: [], warnings: [] };
-  const warning = { member: "db2", code: "host-check" as const, check: STANDBY_CHECK, detail: "refused", remedy: "" };
+  const warning = {
+    member: "db2",
+    code: "host-check" as const,
+    facts: { requirement: STANDBY_CHECK },
+    detail: "refused",
+    remedy: "",
+  };
   expect(renderReadiness(ready, 80)).toContain("host.\nIf the coordinator fails");
   expect(renderReadiness({ ...ready, warnings: [warning] }, 80)).not.toContain("If the coordinator fails");
 });

@@ -18,7 +18,7 @@ const FAILING = { forMs: 15_000, detail: "No space left on device" };
 
 function report(cluster: Cluster, host: string, more: Partial<BackupReport>): void {
   const usual = { tool: "command", needsPrimary: false, canRestore: true } as const;
-  say(cluster, host, { protocol: 4, backup: { ...usual, ...cluster.polls[host]?.backup, ...more } });
+  say(cluster, host, { backup: { ...usual, ...cluster.polls[host]?.backup, ...more } });
 }
 
 function observe(cluster: Cluster, host: string, more: Partial<ArchiveReport> = {}): void {

@@ -11,8 +11,7 @@ import { killServer, live, restartCoordinator, say } from "./living.ts";
 
 function report(cluster: Cluster, hosts: readonly string[], more: Partial<BackupReport> = {}): void {
   const usual = { tool: "command", needsPrimary: false, canRestore: true } as const;
-  for (const host of hosts)
-    say(cluster, host, { protocol: 4, backup: { ...usual, ...cluster.polls[host]?.backup, ...more } });
+  for (const host of hosts) say(cluster, host, { backup: { ...usual, ...cluster.polls[host]?.backup, ...more } });
   live(cluster, 100);
 }
 

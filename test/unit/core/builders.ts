@@ -28,6 +28,7 @@ import {
   type RecoverStep,
   type SwitchStep,
 } from "#shared/core/cluster/state.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 export const SYSTEM_ID = "7300000000000000001";
 export const MEMBERS = ["db1", "db2", "db3", "db4"] as const;
@@ -85,7 +86,7 @@ export function healthyServer(name: string): MemberServerReport {
 /** The first poll of an agent that was just installed beside a healthy server. */
 export function healthyPoll(host: string): Poll {
   return {
-    protocol: 1,
+    protocol: PROTOCOL_VERSION,
     dataservice: "alpha",
     host,
     startCount: 1,

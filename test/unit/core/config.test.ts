@@ -6,7 +6,6 @@ import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { OperationRecord, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ConfigEdit } from "#shared/domain/config-rules.ts";
-import { KNOWS_CONFIG } from "#shared/domain/protocol-history.ts";
 import { type ConfigDocument, type ConfigOrder, type ConfigOutcome, NO_CONFIG } from "#shared/domain/server-config.ts";
 import { renderTranscript } from "#shared/protocol/transcript.ts";
 import { ask, healthyPoll, MEMBERS, poll, runningCluster, setDurable } from "./builders.ts";
@@ -38,7 +37,6 @@ class Rig {
       }
       return result;
     };
-    for (const host of MEMBERS) say(this.cluster, host, { protocol: KNOWS_CONFIG });
     this.run(1_000);
   }
 
@@ -274,17 +272,6 @@ describe("a member that missed a configuration change", () => {
     rig.until(() => rig.held["db4"]?.number === 1);
     rig.run(100);
     expect(codes()).not.toContain("config-not-applied");
-  });
-
-  test("is not sent the change if its agent is too old, and further changes are refused with agent-too-old", () => {
-    const rig = withoutDb4();
-    say(rig.cluster, "db4", { protocol: 3 });
-    rig.run(500);
-    expect(rig.deeds.filter((deed) => deed.startsWith("db4"))).toEqual([]);
-    expect(rig.refusalOf({ kind: "config-undo", restart: false })).toEqual({
-      code: "agent-too-old",
-      detail: "the agent of db4 is too old to support `config`",
-    });
   });
 });
 

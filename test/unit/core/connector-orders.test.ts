@@ -8,9 +8,8 @@ import { ask, poll, runningCluster, type Cluster } from "./builders.ts";
 import { live, liveUntil, say } from "./living.ts";
 
 /** The connector's agent is of the present version. */
-function healthy(protocol = 2): Cluster {
+function healthy(): Cluster {
   const cluster = runningCluster();
-  say(cluster, "app1", { protocol });
   live(cluster, 2_000);
   return cluster;
 }
@@ -48,11 +47,8 @@ describe("a connector", () => {
     expect(listProblems(cluster.state)).toEqual([]);
   });
 
-  test("cannot be set offline if its agent is too old, or the host is unknown or has no connector", () => {
-    const cluster = healthy(1);
-    expect(order(cluster, "app1", "offline")).toMatchObject({
-      refusal: { detail: expect.stringContaining("upgrade it") },
-    });
+  test("cannot be set offline if the host is unknown or has no connector", () => {
+    const cluster = healthy();
     expect(order(cluster, "db2", "offline")).toMatchObject({ refusal: { code: "wrong-state" } });
     expect(order(cluster, "constructor", "offline")).toMatchObject({ refusal: { code: "unknown-member" } });
   });
@@ -86,11 +82,7 @@ describe("draining a member's client sessions", () => {
     expect([later.connector, readersOf(later.routes)]).toEqual([undefined, ["db3", "db4"]]);
   });
 
-  test("takes a replica away from readers at once if the connector is too old to drain, or an operator shuns the draining replica", () => {
-    const old = healthy(1);
-    ask(old, DRAIN);
-    const { connector, routes } = replyTo(old);
-    expect([connector, readersOf(routes)]).toEqual([undefined, ["db3", "db4"]]);
+  test("takes a replica away from readers at once if an operator shuns the draining replica", () => {
     const cluster = healthy();
     ask(cluster, { ...DRAIN, drainMs: null });
     live(cluster, 600_000);

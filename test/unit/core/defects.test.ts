@@ -58,7 +58,6 @@ function report(cluster: Cluster, servers: Servers): void {
 
 function having(servers: Servers): Cluster {
   const cluster = runningCluster();
-  for (const host of [...MEMBERS, ROUTER]) say(cluster, host, { protocol: 3 });
   live(cluster, 2_000);
   report(cluster, servers);
   return cluster;

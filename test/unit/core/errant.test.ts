@@ -17,7 +17,7 @@ const FLUSHED: Errant = {
 
 function withErrant(errant: Errant | undefined, more: Partial<MemberServerReport> = {}): Cluster {
   const cluster = runningCluster();
-  for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
+  for (const host of MEMBERS) say(cluster, host, { server: { engine: "mariadb" } });
   const { position } = serverOf(cluster, "db2");
   const health = {
     ...UNKNOWN_HEALTH,
@@ -31,15 +31,15 @@ function withErrant(errant: Errant | undefined, more: Partial<MemberServerReport
   return cluster;
 }
 
-const divergence = ({ state }: Cluster, host: string, protocol = 3) => {
+const divergence = ({ state }: Cluster, host: string) => {
   const poll = state.live.hosts[host]?.poll;
-  return poll && buildDivergence(state, { ...poll, protocol })?.diverged;
+  return poll && buildDivergence(state, poll)?.diverged;
 };
 
-test("a reply tells an agent about errant transactions only if its own server has them, and its protocol version is new enough", () => {
+test("a reply tells an agent about errant transactions only if its own server has them", () => {
   const cluster = withErrant(FLUSHED);
   expect(divergence(cluster, "db2")).toMatchObject({ primary: { member: "db1" }, mayRepair: true });
-  expect([divergence(cluster, "db2", 2), divergence(cluster, "db3")]).toEqual([undefined, undefined]);
+  expect(divergence(cluster, "db3")).toBeUndefined();
 });
 
 test.each([{ wroteOutsideReign: true }, { isDamaged: true }])(
@@ -96,7 +96,7 @@ test("if replication fails on a missing row of a MEMORY table, the remedy is to 
 
 test("a write on a replica is reported even while there is no primary", () => {
   const cluster = runningCluster();
-  for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
+  for (const host of MEMBERS) say(cluster, host, { server: { engine: "mariadb" } });
   ask(cluster, { kind: "set-policy", policy: "manual" });
   live(cluster, 3_000);
   killServer(cluster, "db1");

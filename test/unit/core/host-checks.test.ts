@@ -14,9 +14,9 @@ import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostChecks } from "#shared/domain/host-check.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import type { Poll } from "#shared/domain/messages.ts";
-import { withCode } from "#shared/protocol/released-checks.ts";
 import { ask, clocksAt, MEMBERS, ROUTER, runningCluster } from "./builders.ts";
 import { killServer, live, liveUntil } from "./living.ts";
+import { NO_RESPONSE_CODES } from "#shared/domain/host-check.ts";
 
 const HOSTS = [...MEMBERS, ROUTER];
 const FSYNC: CheckResult = { code: "fsync-off", name: "fsync", level: "fail", found: "off", remedy: "turn it on" };
@@ -28,10 +28,13 @@ const UNLOGGED: CheckResult = {
   remedy: "",
 };
 
-/** A failure as an agent of protocol version 3 reports it. */
-function released(name: string): CheckResult {
-  return withCode({ ...FSYNC, name });
-}
+const failure = (name: string, code: string, more: Partial<CheckResult>): CheckResult => ({
+  ...FSYNC,
+  name,
+  code,
+  ...more,
+});
+const NO_ANSWER = failure("server answers", "server-answers", { sameAs: NO_RESPONSE_CODES });
 
 /** A healthy dataservice, for whose checks hours can pass at once. */
 class Checked {
@@ -39,8 +42,6 @@ class Checked {
   checks: HostChecks = {};
   /** Time that has passed without any change. */
   #skippedMs = 0;
-  /** The host whose agent is of version 2. */
-  released = "";
 
   constructor() {
     live(this.cluster, 2_000);
@@ -53,7 +54,6 @@ class Checked {
       name,
       {
         ...host,
-        poll: { ...host.poll, protocol: name === this.released ? 2 : 3 },
         handledAt: host.handledAt + this.#skippedMs,
       },
     ]);
@@ -188,10 +188,10 @@ describe("the readiness report", () => {
       server: { ...poll.server!, health: { ...poll.server!.health, troubles } },
     }));
     const { findings } = it.validate({
-      db1: [released("db3 may stream from here")],
-      db2: [released("server answers")],
-      db3: [released("streaming from db1")],
-      db4: [released("server answers")],
+      db1: [failure("db3 may stream from here", "streaming-to", { subject: "db3", sameAs: ["streaming-from"] })],
+      db2: [NO_ANSWER],
+      db3: [failure("streaming from db1", "streaming-from", { subject: "db1", sameAs: ["replication-refused"] })],
+      db4: [NO_ANSWER],
     });
     expect(findings.map(({ member, check, code }) => [member, check ?? code])).toEqual([
       ["db2", "login-refused"],
@@ -216,13 +216,6 @@ describe("the readiness report", () => {
       db3: [FSYNC],
     });
     expect(findings.map(({ member, code }) => `${member} ${code}`)).toEqual(["db2 fsync-off", "db3 host-check"]);
-  });
-
-  test("warns of an older agent that cannot run checks", () => {
-    const it = new Checked();
-    it.released = "db3";
-    expect(it.validate()).toMatchObject({ ready: true, warnings: [{ member: "db3", code: "check-unsupported" }] });
-    expect(it.checks["db3"]?.last ?? null).toBeNull();
   });
 
   test("fails if a requested check times out", () => {

@@ -67,7 +67,7 @@ test.each([true, false])(
   "a report of lost writes is withdrawn only if the lost transactions turn out to have changed no data (harmless: %s)",
   (isHarmless) => {
     const cluster = runningCluster();
-    for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mysql" } });
+    for (const host of MEMBERS) say(cluster, host, { server: { engine: "mysql" } });
     hostLost(cluster);
     writeUnsent(cluster);
     comeBack(cluster);

@@ -17,6 +17,7 @@ import type { Clocks } from "#shared/domain/clocks.ts";
 import type { Policy } from "#shared/domain/datasource.ts";
 import { UNKNOWN_HEALTH, type Command, type Reply, type ServerReport, type Upstream } from "#shared/domain/messages.ts";
 import { clocksAt, IN_RECOVERY, position, STOPPED, SYSTEM_ID, WRITABLE } from "./builders.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 export const TTL_MS = 5_000;
 /** How long a session block lasts by itself: shorter than the lease, so that it ends while the server is open. */
@@ -101,7 +102,7 @@ export function openForMs(member: Member, mostMs = 300_000): number {
 export function replyWith(member: Member, parts: Partial<Reply>, clocks: Clocks = clocksAt(member.atMs)): MemberEvent {
   const answersSeq = member.state.live.answeredSeq + 1;
   const reply: Reply = {
-    protocol: 1,
+    protocol: PROTOCOL_VERSION,
     answersSeq,
     nonce: `1.${answersSeq}`,
     version: member.state.durable.version,

@@ -46,7 +46,7 @@ class Watched implements ProblemContext {
     const { state } = this.cluster;
     const hosts = Object.entries(state.live.hosts).map(([name, host]) => {
       const wallMs = state.live.wallMs - (state.live.at - host.handledAt) + (name === "db2" ? this.aheadMs : 0);
-      return [name, { ...host, poll: { ...host.poll, protocol: 4, clocks: { ...host.poll.clocks, wallMs } } }];
+      return [name, { ...host, poll: { ...host.poll, clocks: { ...host.poll.clocks, wallMs } } }];
     });
     return { ...state, live: { ...state.live, checks: this.checks, hosts: Object.fromEntries(hosts) } };
   }

@@ -7,7 +7,6 @@ import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
 import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { buildStatus } from "#shared/core/cluster/status.ts";
-import { withNames } from "#shared/core/cluster/engines.ts";
 import {
   ask,
   createdCluster,
@@ -83,7 +82,7 @@ describe("the problems of a primary", () => {
   test("advise raising a setting such as max_connections on the replicas first, if the primary needs a restart for it", () => {
     const remedyFor = (member: string, detail: string) => {
       const cluster = healthy();
-      find(cluster, member, { troubles: [{ code: "restart-pending", detail }] });
+      find(cluster, member, { troubles: [{ code: "restart-pending", detail, names: detail.split(", ") }] });
       return first(cluster)?.remedy;
     };
     expect(remedyFor("db1", "max_connections, max_wal_senders, shared_buffers")).toMatch(
@@ -360,20 +359,6 @@ test.each([false, true])(
     ]);
     send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
     expect(told(cluster)).toEqual([]);
-  },
-);
-
-test.each([
-  ["restart-pending", "max_connections, pg_stat_statements.max", ["max_connections", "pg_stat_statements.max"]],
-  ["replay-paused", "max_connections is 100, the primary's is 120", ["max_connections"]],
-  ["replay-paused", "pg_wal_replay_pause() was called", []],
-  ["slot-holds-log", "physical slot b holds back 7 MiB of the log: SELECT pg_drop_replication_slot('b')", ["b"]],
-  ["own-standby-names", '"db2", *', ["db2", "*"]],
-] as const)(
-  "for an older agent's %s problem, the names of settings, slots or replicas are parsed from the problem's text",
-  (code, detail, names) => {
-    expect(withNames({ code, detail }).names).toEqual(names);
-    expect(withNames({ code, detail, names: ["sent"] }).names).toEqual(["sent"]);
   },
 );
 

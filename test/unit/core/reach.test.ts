@@ -5,7 +5,6 @@ import { reachOrdersFor } from "#shared/core/cluster/reach.ts";
 import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { type ProblemReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import { KNOWS_OWN_REACH } from "#shared/domain/protocol-history.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
@@ -48,7 +47,7 @@ function probe(
         id,
         isReached: reaches(from, member),
         forMs,
-        isUnresolved: (isUnresolved && !reaches(from, member)) || undefined,
+        isUnresolved: (isUnresolved && from !== member && !reaches(from, member)) || undefined,
       }));
       say(cluster, from, { reach });
     }
@@ -66,9 +65,9 @@ const codesOf = ({ state }: Cluster) => listProblems(state).map(({ member, code 
 
 // Spec: REACH-1
 describe("a replica's address", () => {
-  test("is probed by every other member", () => {
+  test("is probed by every member", () => {
     const { state } = probed(allBut());
-    expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([3, 3, 3, 3]);
+    expect(MEMBERS.map((name) => reachOrdersFor(state, name).reach?.length ?? 0)).toEqual([4, 4, 4, 4]);
   });
 
   test("that no member can reach is listed as one problem, and the readiness report predicts another replica as the successor", () => {
@@ -208,7 +207,7 @@ describe("a database login that is refused on new connections", () => {
         const reach = (reachOrdersFor(cluster.state, from).reach ?? []).map(({ server: { member }, id }) => {
           return { member, id, isReached: true, forMs, refusal: refuses(from, member) || undefined };
         });
-        say(cluster, from, { reach, protocol: KNOWS_OWN_REACH, server: { engine } });
+        say(cluster, from, { reach, server: { engine } });
       }
       live(cluster, 50);
     }

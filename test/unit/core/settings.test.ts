@@ -127,9 +127,9 @@ test("during an operation, only settings that do not affect its timing can be ch
   expect(cluster.state.durable.settings).toMatchObject({ budget: 5, drainMs: 5_000 });
 });
 
-function fast(protocol: number): Cluster {
+function fast(): Cluster {
   const cluster = healthy();
-  say(cluster, "db1", { protocol, hasLeaseDoor: true });
+  say(cluster, "db1", { hasLeaseDoor: true });
   set(cluster, TIMINGS.fast);
   live(cluster, 20_000);
   return cluster;
@@ -144,7 +144,7 @@ describe("timings (named sets of timeouts)", () => {
   });
 
   test("a short lease is renewed with every poll of an idle primary, whatever poll interval is set", () => {
-    const cluster = fast(3);
+    const cluster = fast();
     set(cluster, { pollMs: 350 });
     replyTo(cluster, "db1");
     for (let count = 0; count < 3; count += 1) {
@@ -154,15 +154,8 @@ describe("timings (named sets of timeouts)", () => {
     }
   });
 
-  test("with a short lease, an older agent still gets the longer lease that its firewall needs, and a failover waits that long", () => {
-    const cluster = fast(2);
-    pass(cluster, 1_000);
-    expect(replyTo(cluster, "db1").lease).toMatchObject({ ttlMs: 3_000 });
-    expect(waitMs(cluster)).toBe(3_250);
-  });
-
   test("with a short lease, a switch extends the old primary's lease for its shutdown, and gives the new primary the short lease", () => {
-    const cluster = fast(3);
+    const cluster = fast();
     ask(cluster, { kind: "switch", to: "db2" });
     liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "stopping");
     expect(waitMs(cluster)).toBeGreaterThan(4_500);

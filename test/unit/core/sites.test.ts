@@ -25,7 +25,6 @@ function run(cluster: Cluster, ms: number, fault: Fault = {}): void {
 
 function inSites(change: Partial<Settings> = {}, sync?: Partial<SyncPolicy>): Cluster {
   const cluster = sync ? synchronous(sync) : runningCluster();
-  for (const host of [...MEMBERS, ROUTER]) say(cluster, host, { protocol: 3 });
   nameSites(cluster);
   send(cluster, { kind: "settings", change, by: "operator" });
   run(cluster, 3_000);
@@ -338,10 +337,9 @@ describe("the setting sync_site (in which site replicas must acknowledge commits
 });
 
 // Spec: SITE-5
-test("only an agent that is new enough to support sites is told which members are in another site", () => {
+test("a connector is told which members are in another site", () => {
   const cluster = inSites();
   expect(poll(cluster, ROUTER).answer).toMatchObject({ reply: { connector: { remote: EAST } } });
-  expect(poll(cluster, ROUTER, { protocol: 2 }).answer).not.toHaveProperty("reply.connector");
 });
 
 // Spec: SITE-6

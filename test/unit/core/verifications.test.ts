@@ -11,10 +11,10 @@ import { killServer, live, restartCoordinator, say } from "./living.ts";
 
 const HOUR_MS = 3_600_000;
 
-function equipped(protocol = 4): Cluster {
+function equipped(canRestore = true): Cluster {
   const cluster = runningCluster();
-  const backup = { tool: "command", needsPrimary: false, canRestore: true } as const;
-  for (const host of MEMBERS) say(cluster, host, { protocol, backup });
+  const backup = { tool: "command", needsPrimary: false, canRestore } as const;
+  for (const host of MEMBERS) say(cluster, host, { backup });
   live(cluster, 3_000);
   return cluster;
 }
@@ -112,15 +112,6 @@ test("the replica that has made the backup verifies it, because it has the keys"
   expect(listed(cluster)).toEqual(["db3 done", "db3 done", "db2 done"]);
 });
 
-test("no agent older than protocol 4 is asked to verify a backup", () => {
-  const cluster = equipped(3);
-  expect(begin(cluster, "verify")).toContain("too old");
-  say(cluster, "db3", { protocol: 4 });
-  live(cluster, 100);
-  expect([begin(cluster, "verify", "db2"), begin(cluster, "verify")]).toEqual([expect.stringContaining("too old"), ""]);
-  expect(listed(cluster)).toEqual(["db3 running"]);
-});
-
 test("a backup that fails verification does not count as good, and no replica is restored from it, until it passes", () => {
   const cluster = equipped();
   carryOut(cluster, "backup", "1F");
@@ -202,7 +193,7 @@ test("each time that a backup's verification fails for lack of memory, the pause
 });
 
 test("a verification that no member can run is reported as overdue after an hour", () => {
-  const cluster = equipped(3);
+  const cluster = equipped(false);
   carryOut(cluster, "backup", "first");
   schedule(cluster, 24 * HOUR_MS);
   expect(warnings(cluster)).toEqual([]);

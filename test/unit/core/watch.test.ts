@@ -43,7 +43,6 @@ function watching(source: string | null, { manager = "paused", lacks = [], serve
       ? ({ report: WRITABLE, receiver: { state: "none" } } as const)
       : ({ report: IN_RECOVERY, receiver: { state: "streaming", upstream: null } } as const);
   return {
-    protocol: 4,
     server: { phase: "observing", shutdownLsn: null, ...role, ...server },
     watch: {
       lacks,
@@ -107,10 +106,7 @@ describe("in watch mode, where Interrex only observes", () => {
     expect(cluster.state.durable).toBe(durable);
     expect(replies.filter(({ lease, sync, commands }) => lease ?? sync ?? commands[0])).toEqual([]);
     expect(replies.at(-1)?.routes).toMatchObject([{ target: null }, { targets: [] }]);
-    expect(replies.map(({ protocol, watched }) => [protocol, watched]).slice(-2)).toEqual([
-      [4, true],
-      [1, undefined],
-    ]);
+    expect(replies.map(({ watched }) => watched).slice(-2)).toEqual([true, true]);
   });
 
   test("backups and all commands that are not known to be harmless are refused", () => {
@@ -286,7 +282,7 @@ describe("`adopt`, which takes control after watch mode,", () => {
 
   test("needs force if an agent is too old to detect another manager", () => {
     const cluster = watchedCluster();
-    poll(cluster, "db2", { protocol: 3, watch: undefined });
+    poll(cluster, "db2", { watch: undefined });
     expect(refusalOf(ask(cluster, { kind: "adopt" }))).toBe("needs-force");
     ask(cluster, { kind: "adopt" }, { force: true });
     expect(ordersOf(confirm(cluster))).toEqual(["adopt"]);

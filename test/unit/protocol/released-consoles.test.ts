@@ -3,28 +3,12 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { type ApiShapes, refusedBy, type Shapes, shapesOf } from "../../fixtures/released/api-shapes.ts";
-import { RELEASED, releasedPath } from "../../fixtures/released/read.ts";
+import { PREVIOUS, releasedPath } from "../../fixtures/released/read.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 
-/** What `worker/http/older-consoles.ts` leaves out for the consoles up to `version`. Handle a new value there before you list it. */
-const LEFT_OUT = [
-  { version: 3, form: /^zStatus\.founding\.obstacle =host-only-watches$/ },
-  { version: 4, form: /^zWebhook\w*(?:\.webhooks\[])?\.template =(?:teams|heartbeat)$/ },
-];
-
-/** The first console does not name itself, so nothing can be left out for it. It knows only PostgreSQL, and short names. */
-const UNKNOWN_TO_THE_FIRST = [
-  /\.position\.engine =(?:mariadb|mysql)$/,
-  /^zStatus\.founding\.obstacle =(?:commits-would-wait|server-id-reset|not-synchronous)$/,
-  / pattern=\^\(\?!constructor/,
-];
-
-/** Patterns cannot be compared. Names and labels have got wider ones since these. */
-const WIDENED = [/ pattern=\^\(\?!constructor\$\)\[a-z]\[a-z0-9-]\{0,31}\$$/, /^zTokenSpec\.label .*\._@(?:'’)?-]/];
-
-/** The variants of a command are compared as one object. These fields are required only by newer commands. */
-const OF_NEWER_COMMANDS = [/^zOperatorCommand\.version absent$/];
+/** Only agents of 0.3.0 have sent this. */
+const WITHDRAWN = /^zCheckReport\b/;
 
 const todays = (released: Shapes): Promise<Shapes> =>
   shapesOf(
@@ -32,20 +16,16 @@ const todays = (released: Shapes): Promise<Shapes> =>
     Object.keys(released).filter((path) => /^\w+$/.test(path)),
   );
 
-const without = (patterns: RegExp[], forms: string[]): string[] =>
-  forms.filter((form) => !patterns.some((pattern) => pattern.test(form)));
-
-describe.each(RELEASED)("the released version %s", (version) => {
+describe.each(PREVIOUS)("the released version %s", (version) => {
   const { responses, requests } = JSON.parse(readFileSync(releasedPath(version, "shapes.json"), "utf8")) as ApiShapes;
 
   test("its console accepts every current response", async () => {
-    const handled = LEFT_OUT.filter((each) => Number(version) <= each.version).map(({ form }) => form);
-    const known = version === "1" ? [...handled, ...UNKNOWN_TO_THE_FIRST] : handled;
-    expect(without(known, refusedBy(responses, await todays(responses), false))).toEqual([]);
+    expect(refusedBy(responses, await todays(responses), false)).toEqual([]);
   });
 
   test("every request that it accepted is still accepted", async () => {
-    expect(without([...WIDENED, ...OF_NEWER_COMMANDS], refusedBy(await todays(requests), requests, true))).toEqual([]);
+    const kept = Object.fromEntries(Object.entries(requests).filter(([path]) => !WITHDRAWN.test(path)));
+    expect(refusedBy(await todays(kept), kept, true)).toEqual([]);
   });
 });
 

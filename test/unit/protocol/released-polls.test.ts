@@ -1,9 +1,9 @@
 /** Polls of released agents are understood, and what those agents accept as a reply is known. */
 import { describe, expect, test } from "vitest";
 import { zPoll } from "#shared/protocol/wire.ts";
-import { readExchanges, RELEASED, replySchema } from "../../fixtures/released/read.ts";
+import { readExchanges, PREVIOUS, replySchema } from "../../fixtures/released/read.ts";
 
-describe.each(RELEASED)("the released version %s", (version) => {
+describe.each(PREVIOUS)("the released version %s", (version) => {
   const exchanges = readExchanges(version);
 
   test("every recorded poll is parsed without losing a field", () => {

@@ -3,12 +3,13 @@ import { z } from "zod";
 import { zCreate, zOperatorCommand, zStatus } from "#shared/protocol/api.ts";
 import { zCommand, zPoll, zReply } from "#shared/protocol/wire.ts";
 import { UNKNOWN_HEALTH, type Command, type Poll, type Reply, type Upstream } from "#shared/domain/messages.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 /** One value for every shape that the types allow at each place of a poll. */
 const CLOCKS = { monoMs: 1.5, bootMs: 2, wallMs: 3 };
 
 const POLL: Poll = {
-  protocol: 1,
+  protocol: PROTOCOL_VERSION,
   dataservice: "alpha",
   host: "db1",
   startCount: 3,
@@ -74,7 +75,7 @@ const POLL: Poll = {
 const UPSTREAM: Upstream = { member: "db1", host: "db1.example", port: 5432 };
 
 const REPLY: Reply = {
-  protocol: 1,
+  protocol: PROTOCOL_VERSION,
   answersSeq: 17,
   nonce: "4.13",
   version: 10,

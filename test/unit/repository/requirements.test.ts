@@ -1,7 +1,6 @@
 /** docs/reference/requirements.md lists the codes of all requirements. `npm run docs` rewrites it. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { withCode } from "#shared/protocol/released-checks.ts";
 import { HOST_REQUIREMENTS } from "../../../agent/tools/check/check.ts";
 import {
   SERVER_RESPONDS,
@@ -22,13 +21,7 @@ import { PGBACKREST_REQUIREMENTS } from "../../../agent/backup/postgres/check.ts
 import { POSTGRES_REQUIREMENTS } from "../../../agent/engine/postgres/check/check.ts";
 import { POSTGRES_CONDITIONS } from "../../../agent/engine/postgres/conditions.ts";
 import { AT_SETUP } from "../../../agent/tools/setup/postgres/requirements.ts";
-import {
-  type RequirementInfo,
-  failing,
-  evaluateRequirements,
-  toEngineCheck,
-  passing,
-} from "../../../agent/engine/requirements.ts";
+import { type RequirementInfo, failing, evaluateRequirements, passing } from "../../../agent/engine/requirements.ts";
 
 type Rows = readonly RequirementInfo[];
 
@@ -82,16 +75,6 @@ test("each requirement's code is well-formed and unique in its group", () => {
     expect(codes.filter((code, at) => codes.indexOf(code) !== at || !/^[a-z][a-z\d-]*$/.test(code))).toEqual([]);
   }
 });
-
-test.each(["fail", "warning"] as const)(
-  "a requirement whose check ends with %s gets the same problem codes from the current agent as from an earlier release",
-  (level) => {
-    const lines = GROUPS.flat().map((row) => toEngineCheck(row, { level, found: "", subject: "db2" }));
-    const known = lines.filter(({ name }) => withCode({ name, level }).sameAs.length > 0);
-    expect(known.length).toBeGreaterThan(5);
-    expect(known).toMatchObject(known.map(({ name }) => withCode({ name, level })));
-  },
-);
 
 test("a requirement that cannot be evaluated reports that, and the others are still evaluated", async () => {
   const rows = [

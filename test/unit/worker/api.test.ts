@@ -141,9 +141,6 @@ describe("the API's routes", () => {
     await roundsUntil(service, async () => (await durability()).mode === "sync");
     const promised = { mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true, onLoss: "block" };
     const observed = async () => /^interrex_sync_observed.* (\d)$/m.exec(await (await ask("/metrics")).text())?.[1];
-    // Agents of earlier versions do not read their servers' settings back.
-    expect([await durability(), await observed()]).toMatchObject([{ ...promised, doubt: { kind: "unseen" } }, "0"]);
-    for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: PROTOCOL_VERSION };
     await roundsUntil(service, async () => (await observed()) === "1");
     expect(await durability()).toEqual(promised);
     const { transcript } = await (await ask(`${ALPHA}/operations/${op}`)).json<OperationStatus>();
@@ -189,16 +186,9 @@ describe("the API's routes", () => {
   });
 
   // Spec: PROVISION-1
-  it("refuse `provision` (cloning a member again) if its agent is too old, and otherwise report it as a recovery, which older consoles know", async ({
-    service,
-  }) => {
+  it("report `provision` (cloning a member again) as a recovery", async ({ service }) => {
     const order = () => ask(`${ALPHA}/commands`, { body: { command: "datasource-provision", member: "db3" } });
-    const refused = await order();
-    expect(refused.status).toBe(400);
-    expect(await refused.json()).toMatchObject({ code: "not-supported" });
     const { db3 } = service.members;
-    db3.poll = { ...db3.poll, protocol: PROTOCOL_VERSION };
-    await roundsUntil(service, () => db3.reply?.protocol === PROTOCOL_VERSION);
     const accepted = await order();
     expect(accepted.status).toBe(202);
     const { operation } = await accepted.json<{ operation: OperationStatus }>();
@@ -417,7 +407,12 @@ describe("bad input", () => {
     const { db1, db2 } = service.members;
     const good = { ...db2.poll, seq: db2.poll.seq + 1 };
     const cases: [ErrorCode, unknown, string[]][] = [
-      ["unsupported-protocol", { ...good, protocol: PROTOCOL_VERSION + 1 }, ["protocol", `1 to ${PROTOCOL_VERSION}`]],
+      [
+        "unsupported-protocol",
+        { ...good, protocol: PROTOCOL_VERSION + 1 },
+        ["protocol", `7 to ${PROTOCOL_VERSION}`, "coordinator first"],
+      ],
+      ["unsupported-protocol", { ...good, protocol: 6 }, ["protocol: 6", "rex agent setup --apply"]],
       ["unsupported-protocol", { protocol: 0, quite: "another shape" }, ["0"]],
       ["invalid-request", { ...good, protocol: "1" }, ["protocol"]],
       ["invalid-request", { ...good, seq: -1 }, ["seq", "-1"]],

@@ -7,7 +7,7 @@ import { ask, foundedService, refusedWith } from "./service.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 
-it("a change of server settings is refused if a viewer sends it, if it is unsafe or invalid, or if the agents are too old", async () => {
+it("a change of server settings is refused if a viewer sends it, or if it is unsafe or invalid", async () => {
   await foundedService();
   const { token } = await (await ask(`${ALPHA}/tokens`, { body: { kind: "viewer" } })).json<TokenCreated>();
   const change = (settings: object, as = {}) =>
@@ -16,8 +16,6 @@ it("a change of server settings is refused if a viewer sends it, if it is unsafe
   expect(await refusedWith(await change({ FSync: "off" }), "config-refused")).toContain("depends on fsync");
   await refusedWith(await change({ work_mem: "1".repeat(2_001) }), "invalid-request");
   await refusedWith(await change({ work_mem: 1 }), "invalid-request");
-  expect(await refusedWith(await change({ work_mem: "1MB" }), "agent-too-old")).toContain("db1, db2 and db3");
   const config = zConfig.parse(await (await ask(`${ALPHA}/config`, { token })).json());
   expect(config).toMatchObject({ number: 0, settings: {}, change: null });
-  expect(config.members.map(({ state }) => state)).toEqual(["agent-too-old", "agent-too-old", "agent-too-old"]);
 });

@@ -17,7 +17,6 @@ import {
   pass,
   refusedWith,
   rest,
-  round,
   roundsUntil,
   send,
   type Service,
@@ -135,9 +134,7 @@ describe("a standby coordinator", () => {
   });
 
   it("is sent the result of a `config` operation that ends after the standby has already copied a newer operation", async () => {
-    const service = await foundedService();
-    for (const member of Object.values(service.members)) member.poll = { ...member.poll, protocol: 4 };
-    await round(service);
+    await foundedService();
     const command = async (body: object) =>
       (await (await ask(`${ALPHA}/commands`, { body })).json<{ operation: { op: number } }>()).operation;
     const { op } = await command({ command: "config", settings: { work_mem: "1MB" } });

@@ -37,7 +37,7 @@ it("the recovery windows that the primary reports are listed and exported as met
   const windows = [{ fromWallMs: 1_000_000, toWallMs: 2_000_000 }];
   const archive = { windows, failing: { forMs: 20_000, detail: "Permission denied" }, gap: null, ageMs: 0, epoch: 1 };
   const backup = { tool: "command", needsPrimary: false, canRestore: false, hasTimer: true, archive } as const;
-  await members["db1"]?.speak((poll, token) => send({ ...poll, protocol: 4, backup }, token));
+  await members["db1"]?.speak((poll, token) => send({ ...poll, backup }, token));
   const listed = zBackups.parse(await (await ask(`${ALPHA}/backups`, { token: await viewer() })).json());
   expect(listed.archive).toMatchObject({ windows, member: "db1", isCurrent: true, failingOn: ["db1"] });
   const measured = await metrics();
@@ -50,7 +50,7 @@ it("the recovery windows that the primary reports are listed and exported as met
 it("a backup is stored and exported as a metric, and a viewer can only list it", async () => {
   const { members } = await foundedService();
   const backup = { tool: "command", needsPrimary: false, canRestore: false } as const;
-  await members["db2"]?.speak((poll, token) => send({ ...poll, protocol: 3, backup }, token));
+  await members["db2"]?.speak((poll, token) => send({ ...poll, backup }, token));
   const token = await viewer();
   for (const path of ["backups", "backups/cancel", "verifications", "verifications/cancel"])
     expect((await ask(`${ALPHA}/${path}`, { body: {}, token })).status).toBe(403);

@@ -39,9 +39,7 @@ describe("a member", () => {
     const { datasources } = await status();
     expect(datasources.find(({ member }) => member === "db4")?.state).toBe("online");
     expect((await remove("members/db4")).status).toBe(200);
-    expect(await (await send(joining.poll, token)).json()).toMatchObject({ status: 401, code: "unauthorized" });
-    const current = { ...joining.poll, protocol: 5 };
-    expect(await (await send(current, token)).json()).toMatchObject({ status: 401, code: "host-barred" });
+    expect(await (await send(joining.poll, token)).json()).toMatchObject({ status: 401, code: "host-barred" });
     expect((await eventsOf("member-added", "member-removed")).map(({ kind, data }) => [kind, data])).toEqual([
       ["member-added", { member: "db4", priority: 50, neverPrimary: false, by: "admin" }],
       ["member-removed", { member: "db4", by: "admin" }],

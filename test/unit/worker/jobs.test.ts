@@ -5,13 +5,13 @@ import { zBackups } from "#shared/protocol/backups.ts";
 import { zReadiness } from "#shared/protocol/readiness.ts";
 import { it } from "./fixtures.ts";
 import { ask, send } from "./service.ts";
+import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 const TOOL = { tool: "command", needsPrimary: false, canRestore: true } as const;
-const released = [{ name: "fsync", level: "fail" as const, found: "off", remedy: "turn it on" }];
-const results = released.map((result) => ({ ...result, code: "fsync-off" }));
+const results = [{ name: "fsync", code: "fsync-off", level: "fail" as const, found: "off", remedy: "turn it on" }];
 
-describe.for([3, 4])("an agent of protocol %i", (protocol) => {
+describe.for([OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION])("an agent of protocol %i", (protocol) => {
   it("receives a requested readiness check and a requested backup in a poll's reply, and the API shows the results that it reports", async ({
     service,
   }) => {
@@ -21,27 +21,16 @@ describe.for([3, 4])("an agent of protocol %i", (protocol) => {
     expect((await ask(`${ALPHA}/checks`, { body: {} })).status).toBe(202);
     expect((await ask(`${ALPHA}/backups`, { body: { member: "db2" } })).status).toBe(202);
     await db2.speak(send);
-    const { jobs, check, backup } = db2.reply!;
-    const [given, unknown] = protocol === 3 ? [{ check, backup }, jobs] : [jobs, check ?? backup];
-    expect([given, unknown]).toEqual([{ check: expect.any(String), backup: expect.any(String) }, undefined]);
+    const given = db2.reply!.jobs;
+    expect(given).toEqual({ check: expect.any(String), backup: expect.any(String) });
 
     const made = { ...newJobRun(given!.backup!), state: "done", label: "first" } as const;
-    const report = () =>
-      ask(`${ALPHA}/hosts/db2/check`, {
-        method: "PUT",
-        token: db2.token,
-        body: { id: given!.check, results: released },
-      });
     const checked = { ...newJobRun(given!.check!), state: "done", results } as const;
-    db2.poll = {
-      ...db2.poll,
-      ...(protocol === 3 ? { backup: { ...TOOL, run: made } } : { jobs: { backup: made, check: checked } }),
-    };
+    db2.poll = { ...db2.poll, jobs: { backup: made, check: checked } };
     await db2.speak(send);
-    expect(await (await report()).json()).toEqual({ isTaken: protocol === 3 });
     await db2.speak(send);
 
-    expect(Object.keys(db2.reply!).filter((key) => ["jobs", "check", "backup"].includes(key))).toEqual([]);
+    expect(db2.reply).not.toHaveProperty("jobs");
     expect(zBackups.parse(await (await ask(`${ALPHA}/backups`)).json()).backups).toMatchObject([
       { state: "done", label: "first" },
     ]);

@@ -12,6 +12,7 @@ import {
 } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import type { Position } from "#shared/domain/position.ts";
+import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 export const SYSTEM_ID = "7300000000000000001";
 
@@ -91,6 +92,10 @@ export class ScriptedMember {
     this.reply = reply;
     this.poll = { ...this.poll, nonce: reply.nonce, nonceClocks: clocks(), policyVersion: reply.policyVersion };
     if (reply.version >= this.poll.version) this.poll = { ...this.poll, version: reply.version, mac: reply.mac };
+    if (reply.installation) {
+      const { number, mac } = reply.installation;
+      this.poll = { ...this.poll, installation: { number, mac, electorate: reply.members ?? [this.name] } };
+    }
     for (const command of reply.commands) this.#obey(command);
     if (reply.sync !== null) {
       this.poll = { ...this.poll, syncSeen: reply.sync.version };
@@ -200,7 +205,7 @@ function clocks(): Poll["clocks"] {
 
 function firstPoll(name: MemberName, server: MemberServerReport): Poll {
   return {
-    protocol: 1,
+    protocol: PROTOCOL_VERSION,
     dataservice: "alpha",
     host: name,
     startCount: 1,

@@ -242,7 +242,6 @@ it("production checks that depend on the members' reports are unknown while they
   const pair = await foundPair();
   const connector = { pid: 7, state: "online" as const, created: 0, active: 0, targets: [] };
   pair.members.db1.poll.connector = { ...connector, forecast: { keepsSessions: true, wouldCut: [] } };
-  pair.members.db1.poll.protocol = 6;
   await rest(pair, 1);
   const lacks = async () => {
     const { items } = zProduction.parse(await (await ask(`${ALPHA}/production`)).json());

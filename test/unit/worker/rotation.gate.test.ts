@@ -23,7 +23,6 @@ class Agent {
   constructor(member: ScriptedMember) {
     this.member = member;
     this.token = member.token;
-    member.poll = { ...member.poll, protocol: 4 };
   }
 
   async speak({ isReplyLost = false } = {}): Promise<Response> {
@@ -101,21 +100,14 @@ describe("a rotation of secrets", () => {
     for (const secret of [db1.token, after.peerKey, after.replicationPassword]) expect(storage).not.toContain(secret);
   });
 
-  it("waits for a host that does not poll or whose agent is too old, names that host, and keeps the old secrets valid meanwhile", async ({
+  it("waits for a host that does not poll, names that host, and keeps the old secrets valid meanwhile", async ({
     service,
   }) => {
     const [db1, db2, db3] = await agentsOf(service);
-    const { secrets: _, ...released } = db2.member.poll;
-    db2.member.poll = { ...released, protocol: 3 };
-    db2.heard = "";
     await rotation(ALL);
     await rounds([db1, db2], 22);
-    const waitsFor = [
-      { host: "db2", why: "old-agent" },
-      { host: "db3", why: "away" },
-    ];
+    const waitsFor = [{ host: "db3", why: "away" }];
     expect(await rotation()).toMatchObject({ stage: "begun", waitsFor });
-    expect(db2.heard).not.toContain("secrets");
     expect((await db3.speak()).status).toBe(200);
   });
 
@@ -129,7 +121,7 @@ describe("a rotation of secrets", () => {
     await db3.speak();
     expect(db3.token).not.toBe(listed);
     await revoke(listed);
-    await refusedWith(await db3.speak(), "unauthorized");
+    await refusedWith(await db3.speak(), "host-barred");
     await rotation(ALL);
     await finish([db1, db2]);
     const { peerKey, replicationPassword } = await keysOf(db1);
@@ -249,15 +241,12 @@ describe("the short-lived token with which a new host joins", () => {
     expect(db1.member.reply?.barred).toContain("db3");
   });
 
-  it("is exchanged for a permanent token by the first agent that uses it, and stays valid for an agent too old to exchange it", async ({
-    unfounded: { members },
-  }) => {
-    for (const { token } of [members.db1, members.db2]) await expire(token);
+  it("is exchanged for a permanent token by the first agent that uses it", async ({ unfounded: { members } }) => {
+    await expire(members.db1.token);
     const db1 = new Agent(members.db1);
-    await members.db2.speak(send);
     await rounds([db1], 8);
     await refusedWith(await view("db1", members.db1.token), "unauthorized");
     pass(3_600_000);
-    expect([(await db1.speak()).status, (await members.db2.speak(send)).status]).toEqual([200, 200]);
+    expect((await db1.speak()).status).toBe(200);
   });
 });

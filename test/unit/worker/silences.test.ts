@@ -20,7 +20,7 @@ function agentsOf({ members }: Service) {
         const { member, dueMs, unansweredSince } = agent;
         if (Date.now() < dueMs || paused.includes(member.name)) continue;
         const unansweredMs = unansweredSince > 0 ? Date.now() - unansweredSince : undefined;
-        member.poll = { ...member.poll, protocol: 3, unansweredMs };
+        member.poll = { ...member.poll, unansweredMs };
         const { ok } = await member.speak(cut.includes(member.name) ? unavailable : send);
         agent.unansweredSince = ok ? 0 : unansweredSince || Date.now();
         agent.dueMs = Date.now() + (ok ? (member.reply?.nextPollMs ?? 0) : RETRY_MS);

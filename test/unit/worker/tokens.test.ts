@@ -54,9 +54,9 @@ describe("a token", () => {
     await refusedWith(await ask(ALPHA, { token: viewer.token }), "unauthorized");
     const own = (await list()).find(({ host }) => host === "db2")!;
     expect((await revoke(own.id, operator.token)).status).toBe(200);
-    await refusedWith(await members.db2.speak(send), "unauthorized");
+    await refusedWith(await members.db2.speak(send), "host-barred");
     await evictDurableObject(stub());
-    await refusedWith(await members.db2.speak(send), "unauthorized");
+    await refusedWith(await members.db2.speak(send), "host-barred");
     await refusedWith(await revoke(own.id), "unknown-token");
   });
 

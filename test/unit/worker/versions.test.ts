@@ -13,15 +13,13 @@ it("an agent's version is taken from its last accepted poll", async ({ service: 
   await speak("db1", "interrex-agent/0.3.0");
   await speak("db2", "interrex-agent/0.3.0");
   await speak("db2", "interrex-agent/0.4.0-rc.1");
-  // These members speak the protocol of the first release, which does not name itself.
   await speak("db3", 'interrex-agent/1"}');
   const seen = zStatus.parse(await status());
   expect(seen.coordinator.version).toBe(RELEASE);
-  expect(seen.datasources.map(({ manager }) => manager.version)).toEqual(["0.3.0", "0.4.0-rc.1", "0.1.0"]);
+  expect(seen.datasources.map(({ manager }) => manager.version)).toEqual(["0.3.0", "0.4.0-rc.1", undefined]);
   const lines = (await (await ask("/metrics")).text()).split("\n");
   expect(lines.filter((line) => line.startsWith("interrex_agent_info"))).toEqual([
     'interrex_agent_info{dataservice="alpha",host="db1",version="0.3.0"} 1',
     'interrex_agent_info{dataservice="alpha",host="db2",version="0.4.0-rc.1"} 1',
-    'interrex_agent_info{dataservice="alpha",host="db3",version="0.1.0"} 1',
   ]);
 });

@@ -18,7 +18,7 @@ async function watchedService(): Promise<Service> {
   const member = (name: string): ScriptedMember => {
     const made = new ScriptedMember(name, tokens[name] ?? "");
     const watch = { lacks: [], manager: { state: "paused", name: "Patroni", remedy: "" } as const, source: null };
-    made.poll = { ...made.poll, protocol: 4, watch };
+    made.poll = { ...made.poll, watch };
     return made;
   };
   const service = { members: { db1: member("db1"), db2: member("db2"), db3: member("db3") }, tokens };

@@ -7,7 +7,6 @@ import { refuseCreation } from "../../object/creation.ts";
 import type { Deletion } from "../../object/registry.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange, registry } from "../objects.ts";
-import { adaptStatusToConsole } from "../older-consoles.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
 import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./common.ts";
 
@@ -91,7 +90,7 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
     const { s } = c.req.valid("param");
     const withAccepts = c.req.valid("query").accepts === "true";
     const status = unwrap(await coordinator(c, s).status(c.var.caller, { withAccepts }));
-    return c.json(adaptStatusToConsole(c, status), 200);
+    return c.json(status, 200);
   });
 
   app.openapi(deleteDataservice, async (c) => {

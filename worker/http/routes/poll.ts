@@ -3,7 +3,7 @@ import { createHmac } from "node:crypto";
 import { createRoute, type OpenAPIHono, z } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
-import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import { describeUnsupported, PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { zPoll, zReply } from "#shared/protocol/wire.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { dropRowValues } from "#shared/domain/row-values.ts";
@@ -71,11 +71,8 @@ function parsePoll(text: string, dataservice: string): Poll {
  */
 function checkProtocolVersion(poll: unknown): void {
   const protocol = typeof poll === "object" && poll !== null && "protocol" in poll ? poll.protocol : undefined;
-  if (typeof protocol !== "number" || (protocol >= OLDEST_PROTOCOL_VERSION && protocol <= PROTOCOL_VERSION)) return;
-  throw new HttpProblem(
-    "unsupported-protocol",
-    `protocol: ${protocol} is not supported: this coordinator speaks ${OLDEST_PROTOCOL_VERSION} to ${PROTOCOL_VERSION}; upgrade the older side`,
-  );
+  const unsupported = typeof protocol === "number" ? describeUnsupported(protocol) : null;
+  if (unsupported !== null) throw new HttpProblem("unsupported-protocol", unsupported);
 }
 
 /** Signs `text` with the bearer token with which the request was authenticated. */

@@ -1,13 +1,10 @@
 /** `/v1/dataservices/{s}/readiness`, and the host checks on which readiness is based. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
-import { newJobRun } from "#shared/domain/jobs.ts";
-import { withCode } from "#shared/protocol/released-checks.ts";
-import { zCheckReport, zReadiness } from "#shared/protocol/readiness.ts";
-import { zName } from "#shared/protocol/wire.ts";
+import { zReadiness } from "#shared/protocol/readiness.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, zPath } from "./common.ts";
+import { json, errorResponses, SECURITY, zPath } from "./common.ts";
 
 const showReadiness = createRoute({
   operationId: "showReadiness",
@@ -32,24 +29,6 @@ const requestChecks = createRoute({
   responses: { 202: json(z.object({}), "The agents are asked with their next poll"), ...errorResponses },
 });
 
-const reportCheck = createRoute({
-  operationId: "reportCheck",
-  method: "put",
-  path: "/v1/dataservices/{s}/hosts/{host}/check",
-  summary: "What an agent's check of its host has found",
-  description:
-    "Needs the token of that host's agent. `id` is the `check` of the reply to its poll. Since protocol version 4 the polls carry the results.",
-  security: SECURITY,
-  request: {
-    params: zPath.extend({ host: zName.describe("the host that the token belongs to") }),
-    body: body(zCheckReport),
-  },
-  responses: {
-    200: json(z.object({ isTaken: z.boolean() }), "Not taken if it was cancelled, or is late"),
-    ...errorResponses,
-  },
-});
-
 export function serveReadiness(app: OpenAPIHono<App>): void {
   app.openapi(showReadiness, async (c) => {
     const { s } = c.req.valid("param");
@@ -60,13 +39,5 @@ export function serveReadiness(app: OpenAPIHono<App>): void {
     const { s } = c.req.valid("param");
     unwrap(await coordinator(c, s).requestChecks(c.var.caller));
     return c.json({}, 202);
-  });
-
-  app.openapi(reportCheck, async (c) => {
-    const { s, host } = c.req.valid("param");
-    const { id, results } = c.req.valid("json");
-    const run = { ...newJobRun(id), state: "done", results: results.map(withCode) } as const;
-    const isTaken = unwrap(await coordinator(c, s).reportCheck(c.var.caller, host, run));
-    return c.json({ isTaken }, 200);
   });
 }

@@ -14,7 +14,6 @@ import { refuseWebhook } from "../../webhooks/manage-webhooks.ts";
 import { allowsInsecureWebhooks } from "../../webhooks/url.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { adaptWebhookToConsole } from "../older-consoles.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
 import {
   body,
@@ -113,25 +112,25 @@ export function serveWebhooks(app: OpenAPIHono<App>): void {
     const refusal = refuseWebhook(spec, { allowInsecure: allowsInsecureWebhooks(c.env), kinds: EVENT_KINDS });
     if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
     const created = unwrap(await makeChange(c, coordinator(c, s), "createWebhook", c.var.caller, spec));
-    return c.json(adaptWebhookToConsole(c, created), 201);
+    return c.json(created, 201);
   });
 
   app.openapi(listWebhooks, async (c) => {
     const { s } = c.req.valid("param");
     const webhooks = unwrap(await coordinator(c, s).webhooks(c.var.caller));
-    return c.json({ webhooks: webhooks.map((each) => adaptWebhookToConsole(c, each)) }, 200);
+    return c.json({ webhooks }, 200);
   });
 
   app.openapi(deleteWebhook, async (c) => {
     const { s, id } = c.req.valid("param");
     const deleted = unwrap(await makeChange(c, coordinator(c, s), "deleteWebhook", c.var.caller, id));
-    return c.json(adaptWebhookToConsole(c, deleted), 200);
+    return c.json(deleted, 200);
   });
 
   app.openapi(enableWebhook, async (c) => {
     const { s, id } = c.req.valid("param");
     const enabled = unwrap(await makeChange(c, coordinator(c, s), "enableWebhook", c.var.caller, id));
-    return c.json(adaptWebhookToConsole(c, enabled), 200);
+    return c.json(enabled, 200);
   });
 
   app.openapi(listDeliveries, async (c) => {

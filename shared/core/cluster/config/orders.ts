@@ -5,7 +5,6 @@
 import type { ConfigChange, ConfigState } from "../../../domain/config-change.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { KNOWS_CONFIG } from "../../../domain/protocol-history.ts";
 import {
   type ConfigDocument,
   type ConfigOrder,
@@ -92,7 +91,7 @@ export function adoptFromPrimary(ctx: StepContext): void {
  */
 export function configOrder(ctx: StepContext, poll: Poll): { config: ConfigOrder } | undefined {
   if (!ctx.durable.config && !poll.config) return undefined;
-  if (poll.protocol < KNOWS_CONFIG || !poll.server || isRestoring(ctx)) return undefined;
+  if (!poll.server || isRestoring(ctx)) return undefined;
   const order = orderForStep(ctx, poll.host) ?? orderToConverge(ctx, poll);
   if (!order) return undefined;
   if (poll.config?.run?.id === order.id) return { config: { id: order.id, action: order.action } };

@@ -2,8 +2,6 @@
 import type { ConfigChange } from "../../../domain/config-change.ts";
 import { listChangedSettings, applyConfigEdit, normalizeConfigName } from "../../../domain/config-rules.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { joinWithAnd } from "../../../domain/problems/declare.ts";
-import { KNOWS_CONFIG } from "../../../domain/protocol-history.ts";
 import { nextOp, type StepContext } from "../context.ts";
 import { isReporting, isStoppedByHost, activePrimary } from "../datasources.ts";
 import { getMemberEngine } from "../engines.ts";
@@ -75,9 +73,6 @@ export function changeConfig(
   if (content === null)
     return refused("wrong-state", "no earlier configuration is known: `config` shows the current one");
   if (typeof content === "string") return refused("config-refused", content);
-  const old = listAgentsWithoutConfig(ctx);
-  if (old.length > 0)
-    return refused("agent-too-old", `the agent of ${joinWithAnd(old)} is too old to support \`config\``);
   const replicas = listReplicasInOrder(ctx, primary);
   if (replicas.length === 0) {
     const detail = `no replica of '${dataservice}' is ONLINE and replicating: a change is tested on a replica before the primary gets it`;
@@ -120,11 +115,6 @@ export function changeConfig(
     by,
   });
   return { kind: "accepted", op: change.op };
-}
-
-export function listAgentsWithoutConfig({ durable: { members, identities } }: ClusterState): MemberName[] {
-  const isOld = (protocol = 0): boolean => protocol > 0 && protocol < KNOWS_CONFIG;
-  return Object.keys(members).filter((name) => isOld(identities[name]?.protocol));
 }
 
 /**

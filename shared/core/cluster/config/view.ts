@@ -13,12 +13,12 @@ import { isReporting, activePrimary } from "../datasources.ts";
 import { getMemberEngine } from "../engines.ts";
 import type { ClusterState } from "../state.ts";
 import { getConfigState, getConfigReport } from "./orders.ts";
-import { canCancelConfig, listAgentsWithoutConfig } from "./requests.ts";
+import { canCancelConfig } from "./requests.ts";
 
 interface MemberConfig {
   name: MemberName;
   number: number | null;
-  state: "current" | "changing" | "behind" | "failed" | "agent-too-old" | "unknown";
+  state: "current" | "changing" | "behind" | "failed" | "unknown";
   detail: string;
 }
 
@@ -56,7 +56,6 @@ function maskSecrets(state: ClusterState, { settings, hba }: ConfigContent): Con
 }
 
 function memberConfig(state: ClusterState, name: MemberName): MemberConfig {
-  if (listAgentsWithoutConfig(state).includes(name)) return { name, number: null, state: "agent-too-old", detail: "" };
   if (!isReporting(state, name)) return { name, number: null, state: "unknown", detail: "" };
   const { current, change } = getConfigState(state);
   const held = getConfigReport(state, name);
@@ -70,7 +69,7 @@ function memberConfig(state: ClusterState, name: MemberName): MemberConfig {
 }
 
 /**
- * Reports the members that have failed to apply the current document, or whose agents are too old for it. During a
+ * Reports the members that have failed to apply the current document. During a
  * change there are none. Spec: CONFIG-5
  */
 export function configProblems(state: ClusterState): Problem[] {
@@ -79,9 +78,8 @@ export function configProblems(state: ClusterState): Problem[] {
   const { number } = config.current;
   return Object.keys(members).flatMap((member) => {
     const { state: held, detail } = memberConfig(state, member);
-    const isTooOld = held === "agent-too-old" && number > 0;
-    if (held !== "failed" && !isTooOld) return [];
-    return buildProblem(CONFIG_PROBLEMS, "config-not-applied", { member, number, said: isTooOld ? null : detail });
+    if (held !== "failed") return [];
+    return buildProblem(CONFIG_PROBLEMS, "config-not-applied", { member, number, said: detail });
   });
 }
 

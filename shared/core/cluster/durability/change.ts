@@ -18,7 +18,7 @@
 import type { Durability } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { hasTrait } from "../../../domain/problems/meanings.ts";
-import { getEngineFacts, getMaxAcknowledgements } from "../engines.ts";
+import { getEngineFacts } from "../engines.ts";
 import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
 import { activePrimary, isReporting } from "../datasources.ts";
 import type { DurabilityFailure } from "../events.ts";
@@ -94,14 +94,13 @@ function refuseIfUnsupported(
   primary: MemberName,
   { k, onLoss }: SyncPolicy,
 ): ClusterResponse | null {
-  const unsupported = Object.keys(durable.members).filter((name) => k > getMaxAcknowledgements({ live }, name));
-  if (unsupported.length === 0) return null;
   const { maxAcknowledgements, title } = getEngineFacts({ live }, primary);
-  const limitation =
-    k > maxAcknowledgements
-      ? `where a commit can wait for one replica only: \`set durability sync 1${onLoss === "degrade" ? " degrade" : ""}\``
-      : `where older agents replicate asynchronously only: upgrade Interrex on ${unsupported.join(", ")} first`;
-  return refused("not-supported", `'${durable.dataservice}' runs ${title}, ${limitation}`);
+  if (k <= maxAcknowledgements) return null;
+  const remedy = `\`set durability sync 1${onLoss === "degrade" ? " degrade" : ""}\``;
+  return refused(
+    "not-supported",
+    `'${durable.dataservice}' runs ${title}, where a commit can wait for one replica only: ${remedy}`,
+  );
 }
 
 function refuseIfTooFewReplicas(ctx: StepContext, primary: MemberName, sync: SyncPolicy): ClusterResponse | null {

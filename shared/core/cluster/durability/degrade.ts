@@ -8,7 +8,6 @@ import { SUSPECTED_RELEASE_MS } from "../../../domain/continuing.ts";
 import { isMemberStream } from "../../../domain/host-replacement.ts";
 import type { Reply } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { KNOWS_ACK_WAITS, KNOWS_RESUMING } from "../../../domain/protocol-history.ts";
 import { emit, type StepContext } from "../context.ts";
 import { activePrimary, isRejoinPlanned, isReporting, streamsFrom } from "../datasources.ts";
 import { findIssuedNonce } from "../lease/lease.ts";
@@ -30,11 +29,6 @@ export function isDegrading({ durable }: Pick<ClusterState, "durable">): boolean
 /** For how long the primary's commits had waited for an acknowledgement at its last poll. */
 export function getAckWaitMs({ live }: Pick<ClusterState, "live">, primary: MemberName): number {
   return live.hosts[primary]?.poll.server?.health.ackWaitMs ?? 0;
-}
-
-/** Whether the primary's agent would report it if its commits waited. Those of earlier versions do not. */
-export function reportsAckWaits({ durable }: Pick<ClusterState, "durable">, primary: MemberName): boolean {
-  return (durable.identities[primary]?.protocol ?? 0) >= KNOWS_ACK_WAITS;
 }
 
 /** When the primary's commits will have waited for `degradeMs`, on the coordinator's clock; null if none waits. */
@@ -84,9 +78,9 @@ export function pauseDroppedAcknowledgers(ctx: StepContext, { primary, version, 
  * that. With `at`, only an order before that time counts. Spec: ALONE-13
  */
 export function mayHaveReleasedCommits(state: ClusterState, primary = findDeposed(state), at = state.live.at): boolean {
-  const { durable, lease, live } = state;
+  const { lease, live } = state;
   if (primary === null || !isDegrading(state) || isReporting(state, primary)) return false;
-  if ((durable.identities[primary]?.protocol ?? 0) < KNOWS_RESUMING || lease?.member !== primary) return false;
+  if (lease?.member !== primary) return false;
   const host = live.hosts[primary];
   const answeredWallMs = Math.max(lease.grantedWallMs, (host && findIssuedNonce(host, host.poll)?.wallMs) ?? 0);
   return live.wallMs - (live.at - at) - answeredWallMs >= SUSPECTED_RELEASE_MS;
@@ -134,6 +128,6 @@ export function isOnlyTimedOut(state: ClusterState, name: MemberName): boolean {
 
 /** Tells the primary's agent for how long its commits may wait, so that it terminates none that would soon succeed. */
 export function buildDegradeLimit(state: ClusterState, host: MemberName): Pick<Reply, "degradeMs"> {
-  const isTold = isDegrading(state) && host === activePrimary(state) && reportsAckWaits(state, host);
+  const isTold = isDegrading(state) && host === activePrimary(state);
   return isTold ? { degradeMs: state.durable.settings.degradeMs } : {};
 }

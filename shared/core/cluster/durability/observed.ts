@@ -7,7 +7,6 @@
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
-import { KNOWS_DURABILITY_CONDITIONS } from "../../../domain/protocol-history.ts";
 import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { Reign } from "../../../domain/reign.ts";
 import { emit, identity, setIdentity, type StepContext } from "../context.ts";
@@ -97,8 +96,6 @@ function whyUnobserved(state: ClusterState, primary: MemberName): string | null 
   const poll = state.live.hosts[primary]?.poll;
   if (!poll?.server || !isReporting(state, primary)) return `the agent of ${primary} is not reporting`;
   if (poll.server.report.state !== "running") return `the server of ${primary} does not answer its agent`;
-  if (poll.protocol < KNOWS_DURABILITY_CONDITIONS)
-    return `the agent of ${primary} is too old to read its settings back`;
   const sets = state.durable.syncSets.filter(({ epoch }) => epoch === state.durable.epoch);
   // While the server changes from one set to the next, it uses one of the two, so commits still wait.
   const isChanging = sets.at(-1)?.from === null && sets.some(({ from, k }) => from !== null && k > 0);

@@ -41,7 +41,6 @@ import {
   mayJoinSet,
   pauseDroppedAcknowledgers,
   pauseSilentAcknowledgers,
-  reportsAckWaits,
 } from "./degrade.ts";
 import { type EpochOwner, holdsLogOf, isLogTrusted } from "./primary-log.ts";
 import { followMembers } from "./default.ts";
@@ -506,7 +505,7 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
  */
 function mayKeepProtection(ctx: StepContext, present: OpenSyncSet, desired: DesiredSet): boolean {
   if (desired.k >= present.k || present.k > ctx.durable.syncPolicy.k) return false;
-  if (ctx.durable.syncSets.length > 1 || present.version === 0 || !reportsAckWaits(ctx, present.primary)) return false;
+  if (ctx.durable.syncSets.length > 1 || present.version === 0) return false;
   const members = present.members.filter((entry) => isSameIncarnation(ctx, entry)).map(getName);
   const eligible = members.filter((name) => desired.members.includes(name));
   // A replica that could take over under the lowered set must also be able to under this one.

@@ -8,7 +8,7 @@ import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
 import type { BootstrapFacts } from "../../../domain/problems/dataservice.ts";
-import { getMaxAcknowledgements } from "../engines.ts";
+import { getEngineFacts } from "../engines.ts";
 import type { BootstrapBlocker } from "../events.ts";
 import { findOwnDurability, waitsForNobody } from "../own-durability.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
@@ -76,7 +76,9 @@ export function evaluateBootstrap(state: ClusterState, { primary, isForced }: Ph
   const isLost = (name: MemberName): boolean => name === primary && isWeaker === true;
   const waiting = namesWhere(({ name }) => waitsForNobody(state, name) || isLost(name));
   if (waiting.length > 0) return { kind: "blocked", why: "commits-would-wait", members: waiting };
-  const unable = namesWhere(({ name }) => durability === "sync" && syncPolicy.k > getMaxAcknowledgements(state, name));
+  const unable = namesWhere(
+    ({ name }) => durability === "sync" && syncPolicy.k > getEngineFacts(state, name).maxAcknowledgements,
+  );
   if (unable.length > 0) return { kind: "blocked", why: "not-synchronous", members: unable };
   const first = servers.find(({ name }) => name === primary)?.server;
   if (first?.report.state !== "running") return { kind: "blocked", why: "primary-not-running", members: [primary] };

@@ -7,7 +7,6 @@ import type { LocalReign, Poll, Reply, WitnessedReigns } from "../../../domain/m
 import type { MemberName } from "../../../domain/names.ts";
 import { DEFAULT_SETTINGS } from "../../../domain/settings.ts";
 import { includesTimeline } from "../../../domain/position.ts";
-import { KNOWS_RESUMING } from "../../../domain/protocol-history.ts";
 import { type Reign, TIMELINE_LEEWAY } from "../../../domain/reign.ts";
 import {
   beginOperation,
@@ -168,7 +167,7 @@ export function recordJournal(ctx: StepContext, { host, journal = [], clocks }: 
 
 /** Tells a member who the others are, and whether the local epoch for which it has promised is on record. */
 export function buildResumeTerms({ durable }: ClusterState, poll: Poll): Pick<Reply, "members" | "knownLocalEpoch"> {
-  if (poll.protocol < KNOWS_RESUMING || poll.server === null) return {};
+  if (poll.server === null) return {};
   const [promise] = poll.promises;
   const reign = promise && durable.reigns[promise.epoch - 1];
   const isKnown = reign?.isLocal === true && reign.member === promise?.holder;

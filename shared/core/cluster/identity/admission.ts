@@ -8,25 +8,16 @@
  * longer elected. A false promise lasts at most `ttl_ms` + 60 s + margin after its token is revoked.
  */
 import type { Poll } from "../../../domain/messages.ts";
-import { isProtocol1Name, type HostName } from "../../../domain/names.ts";
-import { KNOWS_FENCE_ORDER } from "../../../domain/protocol-history.ts";
+import { type HostName } from "../../../domain/names.ts";
 import type { Voucher } from "../../../domain/voucher.ts";
 import { TIMELINE_LEEWAY } from "../../../domain/reign.ts";
-import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "../../../domain/version.ts";
 import { hasSeenNewerNumbers, wasAdmittedAfterBackup, buildVoucher } from "../voucher.ts";
 import { isElsewhere, isSameStart } from "./duplicate-agents.ts";
 import { refuseOtherEngine } from "./other-engine.ts";
 import { lastPollAt } from "../silence.ts";
 import type { ClusterState, RequestRefusal } from "../state.ts";
 import { findVouchedSystem } from "./system.ts";
-
-/**
- * Finds a name that agents of protocol version 1 cannot parse, which makes them reject the whole reply; null if there
- * is none. Spec: HOSTS-2
- */
-function findNameTooNewForV1({ dataservice, identities }: ClusterState["durable"]): string | null {
-  return [dataservice, ...Object.keys(identities)].find((name) => !isProtocol1Name(name)) ?? null;
-}
+import { describeUnsupported } from "../../../domain/version.ts";
 
 /** Returns why this poll is refused, or null if it is admitted. Spec: ID-2, ID-3, ID-4, ID-10, POLL-2, POLL-8 */
 export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | null = null): RequestRefusal | null {
@@ -35,19 +26,8 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
   if (poll.dataservice !== state.durable.dataservice || !identity) {
     return { code: "unknown-member", detail: `host '${poll.host}' does not belong to '${state.durable.dataservice}'` };
   }
-  if (poll.protocol < OLDEST_PROTOCOL_VERSION || poll.protocol > PROTOCOL_VERSION) {
-    return {
-      code: "unsupported-protocol",
-      detail: `protocol ${poll.protocol}: this coordinator speaks ${OLDEST_PROTOCOL_VERSION} to ${PROTOCOL_VERSION}`,
-    };
-  }
-  const unreadableName = poll.protocol === 1 ? findNameTooNewForV1(state.durable) : null;
-  if (unreadableName !== null) {
-    return {
-      code: "unsupported-protocol",
-      detail: `protocol 1: the agent of '${poll.host}' cannot read the name '${unreadableName}': upgrade it`,
-    };
-  }
+  const unsupported = describeUnsupported(poll.protocol);
+  if (unsupported !== null) return { code: "unsupported-protocol", detail: unsupported };
   if (identity.isForked) return duplicateAgentRefusal(poll.host);
   if (identity.startCount > 0) {
     // An agent that reports another `incarnation` (the id of its data directory's content) has lost its state. It may
@@ -136,9 +116,9 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
  * primary. Such an agent cannot tell its server from one that was never bootstrapped, so it fences only when the
  * coordinator tells it to. Otherwise two servers would accept writes. Spec: ID-3
  */
-function isSecondWriter(state: ClusterState, { host, server, protocol }: Poll): boolean {
+function isSecondWriter(state: ClusterState, { host, server }: Poll): boolean {
   const { phase, members, identities } = state.durable;
-  if (protocol < KNOWS_FENCE_ORDER || server?.phase !== "observing") return false;
+  if (server?.phase !== "observing") return false;
   if (server.report.state !== "running" || !server.report.writable) return false;
   // The server must be the member's own. Otherwise it may be a copy of the machine that somebody uses for another
   // purpose, and must not be stopped.

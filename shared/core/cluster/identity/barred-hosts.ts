@@ -4,13 +4,11 @@
  * peers which hosts are barred.
  *
  * Only the last token bars a host, so that a rotation cannot stop a primary, even if the old token is revoked too
- * early. A coordinator that refuses everybody, because its secret is wrong, bars nobody. Agents before protocol version
- * 4 are not told, and an agent that restarts forgets the list until its first reply. Whoever has stolen a host also has
+ * early. A coordinator that refuses everybody, because its secret is wrong, bars nobody. An agent that
+ * restarts forgets the list until its first reply. Whoever has stolen a host also has
  * the peer key, and can use it under another host's name until that key is rotated. Spec: TOKEN-5
  */
-import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { KNOWS_BARS } from "../../../domain/protocol-history.ts";
 import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";
 
@@ -46,6 +44,6 @@ export function unbarHost(ctx: StepContext, host: HostName): void {
   ctx.durable = others.length === 0 ? durable : { ...durable, barred: others };
 }
 
-export function barredFor({ durable: { barred } }: ClusterState, { protocol }: Poll): { barred?: HostName[] } {
-  return barred && protocol >= KNOWS_BARS ? { barred } : {};
+export function barredFor({ durable: { barred } }: ClusterState): { barred?: HostName[] } {
+  return barred ? { barred } : {};
 }

@@ -12,7 +12,6 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { KNOWS_INSTALLATIONS } from "../../../domain/protocol-history.ts";
 import { isPairActive } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { TakeoverCause } from "../events.ts";
@@ -84,12 +83,10 @@ export function takeOver(
 
 /**
  * Lets `restore` run while a takeover waits for the members' confirmation. That is safe, because the members that the
- * operator declares dead in `restore` cannot be opened by another coordinator. It is refused while agents of an older
- * version poll: they have had no reply yet, and would be declared dead although they are running. Spec: ONE-4
+ * operator declares dead in `restore` cannot be opened by another coordinator. Spec: ONE-4
  */
 export function restoreDuringTakeover(ctx: StepContext, restore: () => ClusterResponse): ClusterResponse {
-  const hasOldAgents = Object.values(ctx.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
-  if (ctx.durable.installation.supersededBy !== null || hasOldAgents) return refuseNotDeciding(ctx);
+  if (ctx.durable.installation.supersededBy !== null) return refuseNotDeciding(ctx);
   const waived = unconfirmedMembers(ctx);
   const result = restore();
   if (result.kind === "accepted" && !isRestoring(ctx)) beginToDecide(ctx, waived);
@@ -184,8 +181,7 @@ export function unconfirmedMembers(state: ClusterState): MemberName[] {
   const { number } = state.durable.installation;
   return [...new Set(electableElsewhere(state, state.live.hosts))].filter((name) => {
     const poll = Object.hasOwn(state.live.hosts, name) ? state.live.hosts[name]?.poll : undefined;
-    // An older agent stores no number, so its poll at this address has to be enough.
-    return !poll || (poll.protocol >= KNOWS_INSTALLATIONS && poll.installation?.number !== number);
+    return !poll || poll.installation?.number !== number;
   });
 }
 

@@ -6,7 +6,6 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { KNOWS_INSTALLATIONS } from "../../../domain/protocol-history.ts";
 import { type Coordinators, isPairActive, mirrorPair, type PairStatus } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../state.ts";
@@ -167,7 +166,7 @@ export function awaitedByStandby(state: ClusterState): MemberName[] {
  * if it has them. Spec: STANDBY-4
  */
 export function coordinatorsFor({ durable: { pair } }: ClusterState, poll: Poll): Coordinators | null {
-  if (!pair || poll.protocol < KNOWS_INSTALLATIONS || poll.coordinatorsId === pair.id) return null;
+  if (!pair || poll.coordinatorsId === pair.id) return null;
   return { id: pair.id, addresses: pair.isEnded ? [pair.own] : [pair.own, pair.other] };
 }
 

@@ -8,7 +8,6 @@
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { JobRun } from "../../../domain/jobs.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { KNOWS_CHECKS } from "../../../domain/protocol-history.ts";
 import type { StepContext } from "../context.ts";
 import { isReporting, isReignChanging, activePrimary } from "../datasources.ts";
 import { isDeciding } from "../identity/installation.ts";
@@ -31,7 +30,7 @@ export const CHECKS: JobHandler = {
   // A check runs only as long as each reply asks for it, so that a failover or a switch ends it at once.
   // Spec: VALIDATE-1
   order: (ctx, { host }) => {
-    const check = canCheck(ctx, host) ? advanceCheck(ctx, ctx.live.checks, host) : undefined;
+    const check = advanceCheck(ctx, ctx.live.checks, host);
     setCheck(ctx, host, check);
     return check?.running?.id;
   },
@@ -96,7 +95,7 @@ function isAnyRunning(checks: HostChecks, at: number): boolean {
  */
 export function requestChecks(ctx: StepContext, gapMs: number): void {
   for (const host of Object.keys(ctx.durable.identities)) {
-    if (!canCheck(ctx, host) || !isReporting(ctx, host) || isTooBusyForCheck(ctx, host)) continue;
+    if (!isReporting(ctx, host) || isTooBusyForCheck(ctx, host)) continue;
     const check = ctx.live.checks[host] ?? firstCheck(ctx, host);
     const earliest = ((check.running ?? check.last)?.at ?? -gapMs) + gapMs;
     const notBeforeAt = check.isRequested ? Math.min(check.notBeforeAt, earliest) : earliest;
@@ -115,11 +114,6 @@ export function recordCheck(ctx: StepContext, host: HostName, { id, results }: J
   const confirmed = results.filter((result) => isFailure(result) && wasFound(result));
   const last = { results, confirmed, at, basis };
   setCheck(ctx, host, { ...check, running: null, timedOutAt: null, timeouts: 0, last });
-}
-
-/** Whether the host's agent is new enough to run checks. */
-export function canCheck({ live }: ClusterState, host: HostName): boolean {
-  return (live.hosts[host]?.poll.protocol ?? 0) >= KNOWS_CHECKS;
 }
 
 /**

@@ -9,7 +9,7 @@ import type { StepContext } from "../context.ts";
 import { isDeciding, refuseNotDeciding } from "../identity/installation.ts";
 import type { ClusterResponse } from "../responses.ts";
 import { BACKUPS } from "./backups.ts";
-import { CHECKS, recordCheck, requestChecks } from "./checks.ts";
+import { CHECKS, requestChecks } from "./checks.ts";
 import type { JobHandler } from "./kind.ts";
 import { createListedHandler, requestListedJob } from "./records.ts";
 import { VERIFICATIONS } from "./verifications.ts";
@@ -44,9 +44,9 @@ export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | u
 }
 
 export function requestJob(ctx: StepContext, { request, by }: Pick<JobEvent, "request" | "by">): ClusterResponse {
-  if (request.kind === "check") requestProfiles(ctx, "requested");
-  if (request.kind === "check") requestChecks(ctx, request.gapMs);
-  else if (request.kind === "checked") recordCheck(ctx, request.host, request.run);
-  else return isDeciding(ctx) ? requestListedJob(ctx, LISTED[request.job], { request, by }) : refuseNotDeciding(ctx);
+  if (request.kind !== "check")
+    return isDeciding(ctx) ? requestListedJob(ctx, LISTED[request.job], { request, by }) : refuseNotDeciding(ctx);
+  requestProfiles(ctx, "requested");
+  requestChecks(ctx, request.gapMs);
   return { kind: "none" };
 }

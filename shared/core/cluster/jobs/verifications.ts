@@ -4,7 +4,6 @@
  */
 import type { JobRecord } from "../../../domain/jobs.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { KNOWS_JOBS } from "../../../domain/protocol-history.ts";
 import type { RecoveryCode } from "../../../domain/recovery.ts";
 import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";
@@ -44,7 +43,6 @@ export const VERIFICATIONS: ListedJobSpec = {
 
 function findVerifyBlocker({ live }: ClusterState, name: MemberName): string | null {
   const poll = live.hosts[name]?.poll;
-  if ((poll?.protocol ?? 0) < KNOWS_JOBS) return "its agent is too old: upgrade it";
   return poll?.backup?.canRestore ? null : "it cannot restore its backups: set server.backup_restore_command there";
 }
 

@@ -11,7 +11,6 @@
  */
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { Poll } from "../../../domain/messages.ts";
-import { KNOWS_RESUMING } from "../../../domain/protocol-history.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isReporting, isOnline, isSilent } from "../datasources.ts";
 import { restartExpiryWait } from "./lease.ts";
@@ -70,8 +69,7 @@ export function recordKnownNewcomers(ctx: StepContext, { host, version }: Poll):
 }
 
 function isKnownTo({ durable: { identities } }: StepContext, primary: MemberName | null, name: MemberName): boolean {
-  const mayResume = primary !== null && (identities[primary]?.protocol ?? 0) >= KNOWS_RESUMING;
-  return !mayResume || name === primary || identities[name]?.joinedVersion === undefined;
+  return primary === null || name === primary || identities[name]?.joinedVersion === undefined;
 }
 
 /**

@@ -13,10 +13,9 @@
  */
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";
-import { KNOWS_SHORT_LEASES } from "../../../domain/protocol-history.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
-import { isShortLease, renewalThresholdMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
+import { isShortLease, renewalThresholdMs, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
 import { TIMINGS } from "../../../domain/timing.ts";
 import { isElsewhere, isSameStart } from "../identity/duplicate-agents.ts";
 import type { LeaseRecord, LiveHost, Witness } from "../state.ts";
@@ -31,16 +30,15 @@ const NONCES_KEPT = 8;
 
 /**
  * The duration of the next lease for the sender of `poll`. The lease is longer than `ttlMs` before an announced restart
- * of the agent. A short lease is also lengthened during a switch, where it would not outlast the clean shutdown, and
- * for an older agent with a lease firewall, which cannot use short leases. Spec: SETTING-5
+ * of the agent. A short lease is also lengthened during a switch, where it would not outlast the clean shutdown.
+ * Spec: SETTING-5
  */
 export function nextLeaseMs(ctx: StepContext, poll: Poll): number {
   const { settings, plan } = ctx.durable;
   if (isAboutToRestart(ctx, poll)) return Math.max(settings.ttlMs, RESTART_LEASE_MS);
   if (!isShortLease(settings.ttlMs)) return settings.ttlMs;
   const isStopNear = plan?.kind === "switch" && plan.primary === poll.host && plan.step.kind !== "preparing";
-  if (isStopNear) return TIMINGS.medium.ttlMs;
-  return poll.hasLeaseDoor && poll.protocol < KNOWS_SHORT_LEASES ? MIN_LONG_LEASE_MS : settings.ttlMs;
+  return isStopNear ? TIMINGS.medium.ttlMs : settings.ttlMs;
 }
 
 /**

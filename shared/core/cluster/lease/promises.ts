@@ -6,7 +6,6 @@
  * But by waiting, the coordinator leaves a healthy primary alone, and starts no epoch in which no member would open.
  */
 import type { Poll, PromiseReport, Reply } from "../../../domain/messages.ts";
-import { KNOWS_LONG_PROMISES } from "../../../domain/protocol-history.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
 import { expiryWaitMs, MAX_FENCE_MS } from "../../../domain/settings.ts";
 import { hasReleased, isSameStart } from "../identity/duplicate-agents.ts";
@@ -87,7 +86,7 @@ export function findEarlierPromiseEnd(ctx: StepContext, poll: Poll): number {
  * asked to return those that it holds, and a member is told when its own was returned. Spec: ALONE-8
  */
 export function longPromisesFor({ live }: ClusterState, poll: Poll): Pick<Reply, "returnPromises" | "promiseReturned"> {
-  if (poll.protocol < KNOWS_LONG_PROMISES || poll.server === null) return {};
+  if (poll.server === null) return {};
   const returnPromises = Object.values(live.hosts).flatMap(
     ({
       poll: {

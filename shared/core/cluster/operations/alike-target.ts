@@ -99,7 +99,7 @@ function emitDefects(ctx: StepContext, { op, target: member }: SwitchPlan, defec
 
 function emitDifferences(ctx: StepContext, { op, primary, target: member }: SwitchPlan): void {
   const both = [primary, member];
-  // Agents before protocol version 4 report no profile.
+  // A member whose profile has not been read cannot be compared.
   if (both.some((name) => ctx.live.hosts[name]?.poll.profile === undefined)) return;
   const isFresh = both.every((name) => {
     const { answered, failure } = knownProfile(ctx, name);

@@ -7,8 +7,6 @@
 import { type CopyProgress, parseCopyProgress } from "../../../domain/copy-progress.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { ClusterState } from "../state.ts";
-import type { Poll } from "../../../domain/messages.ts";
-import { KNOWS_NEWER_COMMANDS } from "../../../domain/protocol-history.ts";
 
 export interface RunningCopy {
   /** The member that is copied. */
@@ -31,14 +29,4 @@ export function unattendedCopy(state: ClusterState): MemberName | null {
   const { members, plan } = state.durable;
   const others = Object.keys(members).filter((name) => plan?.kind !== "recover" || plan.member !== name);
   return others.find((name) => findRunningCopy(state, name) !== null) ?? null;
-}
-
-export const AGENT_TOO_OLD = "its agent is too old for this command: upgrade it first";
-
-/**
- * Whether an agent is too old for `provision`, `restart` and `cancel`. An agent that has never polled counts as too
- * old.
- */
-export function isOldAgent(poll: Pick<Poll, "protocol"> | undefined): boolean {
-  return (poll?.protocol ?? 0) < KNOWS_NEWER_COMMANDS;
 }

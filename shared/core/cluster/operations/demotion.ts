@@ -4,19 +4,18 @@
  */
 import { type Command, DEMOTED, isInRecovery, type Poll } from "../../../domain/messages.ts";
 import type { Position } from "../../../domain/position.ts";
-import { KNOWS_DEMOTION } from "../../../domain/protocol-history.ts";
 import { hasReported, isReporting, isStoppedByHost } from "../datasources.ts";
 import { findLogProblem } from "../identity/lost-log.ts";
 import type { ClusterState } from "../state.ts";
 
 /**
  * Adds the permission to demote to a command as it is sent. The permission is not stored with the command, because it
- * depends on the agent that polls and on which connectors are reporting at that moment.
+ * depends on which connectors are reporting at that moment.
  */
-export function withDemotion(state: ClusterState, { protocol, server, host }: Poll, command: Command): Command {
+export function withDemotion(state: ClusterState, { server, host }: Poll, command: Command): Command {
   const { plan } = state.durable;
   if (command.kind !== "prepare" && (command.kind !== "fence" || command.patienceMs === 0)) return command;
-  if (protocol < KNOWS_DEMOTION || server?.engine === "postgres" || plan?.kind !== "switch") return command;
+  if (server?.engine === "postgres" || plan?.kind !== "switch") return command;
   if (isStoppedByHost(state, host)) return command.kind === "prepare" ? { ...command, isUrgent: true } : command;
   const isPermitted = plan.needsNoRestart === true && areConnectorsReporting(state);
   return isPermitted ? { ...command, mayDemote: true } : command;

@@ -11,9 +11,8 @@
  *
  * The last round ignores stalls, and terminates what is still open after `drainMs`. Spec: SWITCH-12
  */
-import type { Command, DrainRound, Poll } from "../../../domain/messages.ts";
+import type { Command, DrainRound } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { KNOWS_DRAIN_ROUNDS } from "../../../domain/protocol-history.ts";
 import { emit, forgetCommand, setStep, type StepContext } from "../context.ts";
 import { isReporting } from "../datasources.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
@@ -33,7 +32,7 @@ function stallLimitMs(round: number): number {
 /** How long a transaction must be idle to end the present round. Returns null if no other round can follow. */
 function findStallLimitMs({ durable, live }: ClusterState, { rounds }: SwitchPlan): number | null {
   const limitMs = stallLimitMs(rounds?.number ?? 0);
-  const canLetIn = Object.values(live.hosts).some(({ poll }) => poll.connector && poll.protocol >= KNOWS_DRAIN_ROUNDS);
+  const canLetIn = Object.values(live.hosts).some(({ poll }) => poll.connector);
   return canLetIn && !rounds?.isLast && limitMs < durable.settings.drainMs ? limitMs : null;
 }
 
@@ -52,10 +51,10 @@ export function buildDrainRound({ durable: { plan, settings } }: ClusterState): 
   return { round: { op: plan.op, number, openMs, forMs: Math.floor(settings.drainMs / 2) } };
 }
 
-/** Adds the stall limit to a `shut` command as it is sent, because only newer agents can read it. */
-export function withStallLimit(state: ClusterState, { protocol }: Poll, command: Command): Command {
+/** Adds the stall limit to a `shut` command as it is sent. */
+export function withStallLimit(state: ClusterState, command: Command): Command {
   const { plan } = state.durable;
-  if (command.kind !== "shut" || plan?.kind !== "switch" || protocol < KNOWS_DRAIN_ROUNDS) return command;
+  if (command.kind !== "shut" || plan?.kind !== "switch") return command;
   const stallMs = findStallLimitMs(state, plan);
   return stallMs === null ? command : { ...command, stallMs };
 }

@@ -6,7 +6,6 @@
 import { type SessionMoves, sumCuts } from "../../../domain/kept-sessions.ts";
 import type { Route, SessionPreparation } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { KNOWS_FAILOVER_MOVES, KNOWS_PREPARATION } from "../../../domain/protocol-history.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isReporting, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
@@ -26,14 +25,14 @@ export function unpreparedHosts(state: ClusterState): HostName[] {
     const { forecast, sessions, active = 0 } = poll.connector ?? {};
     // An online connector counts even if it reported no sessions, because clients may have connected since that poll.
     const mayHaveSessions = active > 0 || poll.connector?.state === "online";
-    const isKeeping = poll.protocol >= KNOWS_PREPARATION && forecast?.keepsSessions === true && mayHaveSessions;
+    const isKeeping = forecast?.keepsSessions === true && mayHaveSessions;
     return isKeeping && sessions?.preparedFor !== state.durable.plan?.op && !isSilent(state, name) ? [name] : [];
   });
 }
 
-export function buildSessionPreparation(state: ClusterState, protocol: number): { prepareFor?: SessionPreparation } {
+export function buildSessionPreparation(state: ClusterState): { prepareFor?: SessionPreparation } {
   const { plan, settings } = state.durable;
-  if (protocol < KNOWS_PREPARATION || plan?.kind !== "switch" || plan.step.kind !== "preparing") return {};
+  if (plan?.kind !== "switch" || plan.step.kind !== "preparing") return {};
   /**
    * The transactions of readers on the target get `drainMs` to end before anybody is held. With `noKill`, or for a host
    * that shuts down, they get that time during the hold instead. Spec: KEEP-7
@@ -142,7 +141,7 @@ export function advanceFailoverMoves(ctx: StepContext): void {
   let isWaiting = false;
   for (const [name, { poll, handledAt }] of Object.entries(hosts)) {
     const { forecast, sessions } = poll.connector ?? {};
-    if (poll.protocol < KNOWS_FAILOVER_MOVES || !forecast?.keepsSessions || !isReporting(ctx, name)) continue;
+    if (!forecast?.keepsSessions || !isReporting(ctx, name)) continue;
     if (handledAt >= openedAt) routedAt[name] ??= handledAt;
     const moves = sessions && sessions.epoch >= from && sessions.epoch < to ? sessions : null;
     if (moves) reports.push(moves);

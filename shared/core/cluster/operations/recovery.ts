@@ -27,7 +27,6 @@ import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { POSITION_REFUSED, START_REFUSED } from "../../../domain/engines.ts";
 import { type InPlace, isLackOfRoom } from "../../../domain/auto-rebuild.ts";
-import { KNOWS_IN_PLACE } from "../../../domain/protocol-history.ts";
 import { NEEDS_CLONE, NEEDS_REWIND, NEEDS_ROOM, describeRebuildBlocker } from "../../../domain/problems/members.ts";
 import {
   hasDiverged,
@@ -55,7 +54,7 @@ import {
   hasThirdCopy,
 } from "./auto-rebuild.ts";
 import { mayHoldOnlyCopy, recordLostWrites, recordRebuildReport, divergedLog } from "./lost-writes.ts";
-import { AGENT_TOO_OLD, isOldAgent, findRunningCopy } from "./copies.ts";
+import { findRunningCopy } from "./copies.ts";
 import { beginSwitchTo, bestTarget, hasCommandEnded, findCommandResult } from "./switchover.ts";
 import {
   emit,
@@ -325,12 +324,11 @@ function failIfNoPosition(
 
 /**
  * Whether a PostgreSQL server's start hangs. Its agent waits for as long as the replay advances, so the result
- * `not-ready` means that it has stopped advancing. Older agents gave up after a fixed time, so their `not-ready` proves
- * nothing.
+ * `not-ready` means that it has stopped advancing.
  */
 function isStartStuck({ live }: StepContext, name: MemberName, started: CommandResult | null): boolean {
   const poll = live.hosts[name]?.poll;
-  return hasCode(started, "not-ready") && poll?.server?.engine === "postgres" && !isOldAgent(poll);
+  return hasCode(started, "not-ready") && poll?.server?.engine === "postgres";
 }
 
 const FORKED = {
@@ -411,7 +409,7 @@ function allowRewind(ctx: StepContext, { member: name, isInPlace }: RecoverPlan)
 
 function canRewind(ctx: StepContext, name: MemberName): boolean {
   const poll = ctx.live.hosts[name]?.poll;
-  return poll?.server?.engine === "postgres" && poll.protocol >= KNOWS_IN_PLACE && hasDiverged(ctx, name);
+  return poll?.server?.engine === "postgres" && hasDiverged(ctx, name);
 }
 
 /**
@@ -501,9 +499,6 @@ function failIfAgentSilent(ctx: StepContext, plan: RecoverPlan, waited: number):
 function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const { op, member: name } = plan;
   const poll = ctx.live.hosts[name]?.poll;
-  if (poll && isOldAgent(poll)) {
-    return failMember(ctx, plan, { code: "provision-failed", detail: AGENT_TOO_OLD });
-  }
   if (poll && "fromBackup" in plan.step && !poll.backup?.canRestore)
     return failMember(ctx, plan, { code: "provision-failed", detail: CANNOT_RESTORE });
   const result = findCommandResult(ctx, name, { kind: "provision", op });
@@ -601,7 +596,7 @@ function explainNoRoom(
   detail: string,
 ): { agentCode?: string } {
   const poll = ctx.live.hosts[name]?.poll;
-  if ((poll?.protocol ?? 0) < KNOWS_IN_PLACE || !(isInPlace || isLackOfRoom(detail))) return {};
+  if (!poll || !(isInPlace || isLackOfRoom(detail))) return {};
   const wasInPlace = isInPlace || "inPlace" in step;
   if (step.kind === "provisioning" && wasInPlace) return {};
   return { agentCode: !wasInPlace && canRewind(ctx, name) ? NEEDS_REWIND : NEEDS_ROOM };

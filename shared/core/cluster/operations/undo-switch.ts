@@ -51,8 +51,7 @@ export function mayBeBusyWithSwitch(state: ClusterState, plan: SwitchPlan): bool
  */
 export function wasProbedInStep({ live }: ClusterState, name: MemberName): boolean {
   const poll = live.hosts[name]?.poll;
-  // Agents of protocol version 1 do not say when they have probed.
-  const counter = parseNonceCounter(live, poll?.protocol === 1 ? poll.nonce : (poll?.server?.lookedAfter ?? null));
+  const counter = parseNonceCounter(live, poll?.server?.lookedAfter ?? null);
   return counter !== null && counter > live.stepNonce;
 }
 

@@ -17,7 +17,7 @@ import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
 import { areCommitsLocal } from "../durability/default.ts";
-import { getAckWaitMs, isDegrading, isPaused, mayJoinSet, reportsAckWaits } from "../durability/degrade.ts";
+import { getAckWaitMs, isDegrading, isPaused, mayJoinSet } from "../durability/degrade.ts";
 import { matchesSyncSite } from "../durability/placement.ts";
 import { PROCESS_NAMES } from "../../../domain/processes.ts";
 
@@ -142,7 +142,7 @@ export function durabilityProblem(state: ClusterState): Problem | null {
   if (facts.hanging !== null && isOutOfSpace(state, primary)) return null;
   // A replica whose agent is silent may still acknowledge. With `degrade` the primary's report decides, because a wait
   // that it misses is a short one.
-  const isMeasured = reportsAckWaits(state, primary) && isReporting(state, primary);
+  const isMeasured = isReporting(state, primary);
   const silent = isMeasured && isDegrading(state) ? set.members.filter((name) => !isReporting(state, name)) : [];
   const isWaiting = isMeasured && set.k > 0 && getAckWaitMs(state, primary) > 0;
   if (isWaiting || facts.streaming.length + silent.length < set.k)

@@ -3,7 +3,7 @@ import { formatDurationInWholeUnits } from "../../../domain/durations.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isReporting } from "../datasources.ts";
-import { computeCheckBasis, canCheck, CHECK_EVERY_MS, isTooBusyForCheck } from "../jobs/checks.ts";
+import { computeCheckBasis, CHECK_EVERY_MS, isTooBusyForCheck } from "../jobs/checks.ts";
 import type { ClusterState } from "../state.ts";
 import { type Problem, joinWithAnd, buildProblem } from "../../../domain/problems/declare.ts";
 import { FAILOVER_RISKS, type StaleCheckFacts } from "../../../domain/problems/dataservice.ts";
@@ -43,7 +43,7 @@ export function buildCheckedView(state: ClusterState, checks: HostChecks, proble
     warnings: atLevel("warning"),
     checks: hosts.map((host) => {
       const { last = null, isRequested = false, running = null } = checks[host] ?? {};
-      const canRunCheck = isReporting(state, host) && canCheck(state, host) && !isTooBusyForCheck(state, host);
+      const canRunCheck = isReporting(state, host) && !isTooBusyForCheck(state, host);
       const isPending = canRunCheck && (isRequested || running?.isRequested === true);
       return { host, ageMs: last && state.live.at - last.at, isPending };
     }),
@@ -70,7 +70,7 @@ export function keepConfirmedResults(checks: HostChecks): HostChecks {
  */
 export function isCheckUnknown(state: ClusterState, host: HostName): boolean {
   if (!Object.hasOwn(state.durable.identities, host)) return false;
-  return !isReporting(state, host) || (canCheck(state, host) && !state.live.checks[host]?.last);
+  return !isReporting(state, host) || !state.live.checks[host]?.last;
 }
 
 /** A problem from one host's check: a failed requirement, or a check that is missing or old. */
@@ -109,12 +109,10 @@ function mergeFindings(findings: readonly HostFinding[]): CheckedProblem[] {
 function findCheckGap(state: ClusterState, host: HostName, check: HostCheck | undefined): HostFinding[] {
   const last = check?.last ?? null;
   const age = last && formatDurationInWholeUnits(state.live.at - last.at);
-  const gap = (
-    why: StaleCheckFacts["why"],
-    code: "check-missing" | "check-old" | "check-unsupported" = last ? "check-old" : "check-missing",
-  ): HostFinding[] => [{ host, level: "warning", ...buildProblem(FAILOVER_RISKS, code, { age, why }) }];
+  const gap = (why: StaleCheckFacts["why"]): HostFinding[] => [
+    { host, level: "warning", ...buildProblem(FAILOVER_RISKS, last ? "check-old" : "check-missing", { age, why }) },
+  ];
   if (!isReporting(state, host)) return gap("silent");
-  if (!canCheck(state, host)) return gap("due", "check-unsupported");
   if (check !== undefined && check.timedOutAt !== null) {
     const facts = { age, why: "due", timeoutS: CHECK_TIMEOUT_MS / 1_000 } as const;
     return [{ host, level: "fail", ...buildProblem(FAILOVER_RISKS, "check-timed-out", facts) }];

@@ -31,7 +31,7 @@ import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { isLogReset } from "../identity/lost-log.ts";
 import { describeInstall } from "../identity/other-engine.ts";
 import { listRefusedAgents } from "../identity/refused-polls.ts";
-import { findRunningCopy, isOldAgent } from "../operations/copies.ts";
+import { findRunningCopy } from "../operations/copies.ts";
 import { isKeptOut, knownRebuildBlocker, pauseLeftMs } from "../operations/rejoin.ts";
 import { hasReplayFailed } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
@@ -167,11 +167,7 @@ function copyProblem(state: ClusterState, member: MemberName): Problem | null {
   if (copy === null) return null;
   const progress =
     copy.progress && formatCopyProgress({ ...copy.progress, leftMs: estimateCopyRemainingMs(copy.progress) });
-  const cancel = isOldAgent(state.live.hosts[member]?.poll)
-    ? "never"
-    : isPlanned || operation === null
-      ? "now"
-      : "later";
+  const cancel = isPlanned || operation === null ? "now" : "later";
   const isRewind = state.durable.commands[member]?.kind === "rebuild" && allowsOnlyRewind(state, member);
   const facts = { member, source: copy.source, progress, cancel, ...(isRewind && { isRewind }) } as const;
   return buildProblem(MEMBER_PROBLEMS, "provisioning", facts);

@@ -40,7 +40,6 @@ import { isWaitingForDelay } from "../replication.ts";
 import type { AbortCode } from "../events.ts";
 import { UPSTREAM_CHECK_TIMEOUT_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { mustCancelCopy } from "../operations/auto-rebuild.ts";
-import { isOldAgent } from "../operations/copies.ts";
 import { withDemotion } from "../operations/demotion.ts";
 import { withStallLimit } from "../operations/drain-rounds.ts";
 import { getPreparingStage, transactionOrder } from "../operations/long-transactions.ts";
@@ -80,9 +79,6 @@ const DEADLINES_MS = {
   reopen: 2_000,
 } as const;
 
-/** The commands that agents of protocol version 1 do not know. */
-const COMMANDS_SINCE_V2: ReadonlySet<Goal["kind"]> = new Set(["provision", "restart", "cancel"]);
-
 type Goal =
   | { kind: "adopt" | "reopen" | "start" | "restart" | "cancel" }
   | { kind: "prepare"; transactions?: TransactionOrder }
@@ -104,7 +100,7 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   const goal = isHeldByUpgrade(ctx, name)
     ? upgradeGoal(ctx, name, server)
     : (deriveGoal(ctx, name, server) ?? hostStartGoal(ctx, poll));
-  if (!goal || (COMMANDS_SINCE_V2.has(goal.kind) && isOldAgent(poll))) return [];
+  if (!goal) return [];
   if ((goal.kind === "start" || goal.kind === "restart") && isStoppedByHost(ctx, name)) return [];
   // A rebuild or a restart starts the server too.
   if (goal.kind !== "fence" && goal.kind !== "cancel" && mustStayStopped(ctx, name)) return [];
@@ -116,7 +112,7 @@ export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   // agent that died after its rebuild runs the repeated command too, and its second new id would otherwise be refused.
   if (command.kind === "rebuild" || command.kind === "provision") setIdentity(ctx, name, { rebuildOp: command.op });
   ctx.confirm = true;
-  return [withStallLimit(ctx, poll, withDemotion(ctx, poll, command))];
+  return [withStallLimit(ctx, withDemotion(ctx, poll, command))];
 }
 
 /** Whether a command tells a member to open in the current epoch. */

@@ -15,20 +15,19 @@ import type { ClusterState, MemberRecord } from "../state.ts";
 import { isReporting, activePrimary, isSilent } from "../datasources.ts";
 import type { StepContext } from "../context.ts";
 import { formatLsn, recordsEnd } from "../../../domain/position.ts";
-import { KNOWS_LOG_NEEDS, KNOWS_ORDERS, KNOWS_OWN_DATASOURCE, KNOWS_SITES } from "../../../domain/protocol-history.ts";
 import { syncState } from "../durability/sync-sets.ts";
 import { dataAgeMs, isSlowToAnswer, isReplicationStalled } from "../replication.ts";
 import { areInDifferentSites } from "../sites.ts";
 
 /**
  * The instructions for a host's connector: whether to be online, which members to drain, and which to use only as a
- * second choice. Null if there are none, or if its agent is too old to read them. Spec: ROUTER-1, SITE-5
+ * second choice. Null if there are none. Spec: ROUTER-1, SITE-5
  */
-export function ordersFor(state: StepContext, { host, connector, protocol }: Poll): ConnectorOrders | null {
-  if (connector === null || protocol < KNOWS_ORDERS) return null;
+export function ordersFor(state: StepContext, { host, connector }: Poll): ConnectorOrders | null {
+  if (connector === null) return null;
   const order = state.durable.identities[host]?.connectorOrder ?? "online";
   const draining = Object.values(state.durable.members).filter((record) => isDraining(state, record));
-  const remote = protocol >= KNOWS_SITES ? secondChoices(state, host) : [];
+  const remote = secondChoices(state, host);
   if (order === "online" && draining.length === 0 && remote.length === 0) return null;
   return { order, draining: draining.map(({ name }) => name), ...(remote.length > 0 && { remote }) };
 }
@@ -58,8 +57,7 @@ function isFirstChoice(ctx: StepContext, record: MemberRecord): boolean {
 }
 
 /**
- * Whether the sessions of a replica that an operator has shunned may still continue. A connector of protocol version 1
- * ends them at once. Spec: ROUTER-2
+ * Whether the sessions of a replica that an operator has shunned may still continue. Spec: ROUTER-2
  */
 export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain, reason }: MemberRecord): boolean {
   if (state !== "shunned" || reason.kind !== "manually-shunned" || drain === null) return false;
@@ -68,10 +66,10 @@ export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain,
 
 /**
  * The position from which each other member needs log, so that this member's replication slots can keep it. Returns
- * null for a host without a server, for an old agent, and before the bootstrap. Spec: SLOT-1
+ * null for a host without a server, and before the bootstrap. Spec: SLOT-1
  */
-export function logNeedsFor(ctx: StepContext, { host, protocol, server }: Poll): LogNeed[] | null {
-  if (protocol < KNOWS_LOG_NEEDS || !server || ctx.durable.phase.kind === "founding") return null;
+export function logNeedsFor(ctx: StepContext, { host, server }: Poll): LogNeed[] | null {
+  if (!server || ctx.durable.phase.kind === "founding") return null;
   const primary = activePrimary(ctx);
   return Object.keys(ctx.durable.members)
     .filter((member) => member !== host)
@@ -85,15 +83,11 @@ export function logNeedsFor(ctx: StepContext, { host, protocol, server }: Poll):
 }
 
 /**
- * Builds the `datasource` field of the reply. It is left out for hosts without a server, and for agents that do not
- * know it. Spec: POLL-8
+ * Builds the `datasource` field of the reply. It is left out for hosts without a server. Spec: POLL-8
  */
-export function ownDatasource(
-  ctx: StepContext,
-  { host, protocol, server }: Poll,
-): { datasource: OwnDatasource } | undefined {
+export function ownDatasource(ctx: StepContext, { host, server }: Poll): { datasource: OwnDatasource } | undefined {
   const record = ctx.durable.members[host];
-  if (protocol < KNOWS_OWN_DATASOURCE || !server || !record) return undefined;
+  if (!server || !record) return undefined;
   const primary = activePrimary(ctx);
   const end = primary === null ? null : (ctx.live.hosts[primary]?.poll.server?.position ?? null);
   const primaryEnd = end && formatLsn(BigInt(recordsEnd(end)));

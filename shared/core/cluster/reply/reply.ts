@@ -9,17 +9,7 @@ import {
   pickPadding,
 } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import {
-  KNOWS_AGES,
-  KNOWS_CANCEL_GUARD,
-  KNOWS_DRAIN_ROUNDS,
-  KNOWS_INSTALLATIONS,
-  KNOWS_LOST_ACKS,
-  KNOWS_SERVER_KEYS,
-  KNOWS_ORDERS,
-  KNOWS_UPGRADES,
-  KNOWS_WATCH,
-} from "../../../domain/protocol-history.ts";
+import { KNOWS_CANCEL_GUARD, KNOWS_LOST_ACKS, KNOWS_SERVER_KEYS } from "../../../domain/protocol-history.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { nudgeTargets, toWritersRoute } from "./nudges.ts";
 import { commandsFor, isPromotion } from "./commands.ts";
@@ -70,8 +60,7 @@ export function replyTo(ctx: StepContext, poll: Poll): ReplyBody {
 
 /**
  * The reply of a dataservice that is only watched. It has only the fields that are listed here, so that no field can
- * tell an agent to change its server. Agents before protocol version 4 get it without `watched`, and observe as they do
- * before any bootstrap. Spec: TRIAL-1
+ * tell an agent to change its server. Spec: TRIAL-1
  */
 function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
@@ -101,15 +90,15 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
     sync: null,
     // A restored coordinator may have forgotten an adoption, and must not close a route that connectors still use.
     routes: poll.connector && decides && !isRestoring(ctx) ? closedRoutes : [],
-    ...(poll.protocol >= KNOWS_WATCH && !isRestoring(ctx) && { watched: true }),
+    ...(!isRestoring(ctx) && { watched: true }),
     ...(own && { datasource: { ...own, isReadable: false } }),
-    ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
+    ...(number > 0 && { installation: { number, decides } }),
     ...(coordinators && { coordinators }),
     ...(orders && { connector: orders }),
     ...(check !== undefined && { jobs: { check } }),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
     ...reachOrdersFor(asManaged, poll.host),
-    ...barredFor(asManaged, poll),
+    ...barredFor(asManaged),
     ...profileOrder(ctx, poll),
     call: [],
     peers: listPeers(ctx, poll.host),
@@ -152,7 +141,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(decides && buildDivergence(ctx, poll)),
     ...(decides && buildDegradeLimit(ctx, poll.host)),
     ...(decides && describeAgents(ctx, poll)),
-    ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
+    ...(number > 0 && { installation: { number, decides } }),
     ...(coordinators && { coordinators }),
     routes,
     ...(orders && { connector: orders }),
@@ -160,7 +149,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(decides && configOrder(ctx, poll)),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
     ...reachOrdersFor(ctx, poll.host),
-    ...barredFor(ctx, poll),
+    ...barredFor(ctx),
     ...profileOrder(ctx, poll),
     ...(poll.protocol >= KNOWS_SERVER_KEYS && listServerKeys(ctx)),
     call,
@@ -360,10 +349,8 @@ function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): 
 
 /** The connectors' routes. An unknown route is left out, so that the previous one stays valid until it expires. */
 function buildRoutes(ctx: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
-  const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx, protocol);
-  return [protocol >= KNOWS_AGES ? withRouteDetails(ctx, writers, protocol) : writers, readOnly].filter(
-    (route) => route !== null,
-  );
+  const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx);
+  return [withRouteDetails(ctx, writers, protocol), readOnly].filter((route) => route !== null);
 }
 
 /**
@@ -373,7 +360,7 @@ function buildRoutes(ctx: StepContext, writers: Route | null, { protocol }: Poll
  */
 function withRouteDetails(ctx: StepContext, route: Route | null, protocol: number): Route | null {
   if (route?.service !== "read-write") return route;
-  const holdMs = protocol >= KNOWS_UPGRADES ? holdLeftMs(ctx) : null;
+  const holdMs = holdLeftMs(ctx);
   if (route.target === null) return holdMs === null ? route : { ...route, holdMs };
   const {
     live,
@@ -386,8 +373,8 @@ function withRouteDetails(ctx: StepContext, route: Route | null, protocol: numbe
     ...route,
     heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)),
     ...(isBeingLeft && { switchTo: plan.isUpgrade ? plan.primary : plan.target }),
-    ...(isBeingLeft && protocol >= KNOWS_DRAIN_ROUNDS && buildDrainRound(ctx)),
-    ...buildSessionPreparation(ctx, protocol),
+    ...(isBeingLeft && buildDrainRound(ctx)),
+    ...buildSessionPreparation(ctx),
     ...buildInherits(ctx, route),
     ...(protocol >= KNOWS_CANCEL_GUARD && isAsync && { isAsync }),
   };
@@ -410,13 +397,13 @@ function isReaderUnheard(ctx: StepContext): boolean {
 
 /**
  * The replicas that readers may reach. Like any route, the list expires if a connector hears nothing more. A replica
- * that is being drained stays on the list, if the connector is new enough to know that it must send no new readers
- * there. Spec: READ-1, ROUTER-2
+ * that is being drained stays on the list: connectors know that they must send no new readers there.
+ * Spec: READ-1, ROUTER-2
  */
-function readOnlyRoute(ctx: StepContext, protocol: number): Route {
+function readOnlyRoute(ctx: StepContext): Route {
   const { epoch, members, settings } = ctx.durable;
   const targets = Object.values(members).flatMap((record): Upstream[] => {
-    const isDrained = protocol >= KNOWS_ORDERS && isDraining(ctx, record);
+    const isDrained = isDraining(ctx, record);
     const isTarget = isReadable(ctx, isDrained ? { ...record, state: "online" } : record);
     return record.endpoint && isTarget && !isBarred(ctx, record.name)
       ? [{ member: record.name, ...record.endpoint }]

@@ -3,7 +3,7 @@ import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts"
 import { activePrimary } from "../datasources.ts";
 import { abortElection } from "../failover/abort.ts";
 import { startingOldPrimary } from "../failover/slow-candidates.ts";
-import { unattendedCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
+import { unattendedCopy } from "../operations/copies.ts";
 import { cancelRecovery } from "../operations/recovery.ts";
 import { postponeRejoin } from "../operations/rejoin.ts";
 import { isUndoable, rollBack } from "../operations/switchover.ts";
@@ -56,16 +56,13 @@ export function isCancellable(state: ClusterState): boolean {
 
 /**
  * Cancels a clone that is still running although its operation has ended. It starts a recovery whose only step tells
- * the agent to stop copying. Agents of protocol version 1 cannot end a copy. Spec: CANCEL-1
+ * the agent to stop copying. Spec: CANCEL-1
  */
 function cancelCopy(ctx: StepContext, { by, logRequest }: CancelCommandOptions): ClusterResponse {
   const { dataservice } = ctx.durable;
   const member = unattendedCopy(ctx);
   if (member === null) return refused("wrong-state", `no operation of '${dataservice}' is under way`);
   if (activePrimary(ctx) === null) return refuseNoPrimary(ctx);
-  if (isOldAgent(ctx.live.hosts[member]?.poll)) {
-    return refused("not-supported", `'${member}@${dataservice}' cannot cancel its clone: ${AGENT_TOO_OLD}`);
-  }
   logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, "datasource-recover", true);

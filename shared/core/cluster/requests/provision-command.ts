@@ -6,7 +6,7 @@ import { isReporting, isUsableReplica, activePrimary } from "../datasources.ts";
 import { listDefects } from "../defects.ts";
 import { refuseIfAcknowledgerNeeded } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
-import { findRunningCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
+import { findRunningCopy } from "../operations/copies.ts";
 import { recordLostWrites, divergedLog } from "../operations/lost-writes.ts";
 import { CANNOT_RESTORE } from "../operations/recovery.ts";
 import { dataAgeMs } from "../replication.ts";
@@ -42,9 +42,6 @@ export function provision(
       "wrong-state",
       `the agent of '${name}@${dataservice}' is not reporting: start it, or \`rex agent setup\` there first`,
     );
-  }
-  if (poll && isReporting(ctx, name) && isOldAgent(poll)) {
-    return refused("not-supported", `'${name}@${dataservice}' cannot do it: ${AGENT_TOO_OLD}`);
   }
   if (restoring && isReporting(ctx, name) && !poll?.backup?.canRestore)
     return refused("wrong-state", `'${name}@${dataservice}' cannot do it: ${CANNOT_RESTORE}`);

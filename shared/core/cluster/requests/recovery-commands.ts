@@ -1,5 +1,4 @@
 /** Operators' commands to recover members. */
-import { KNOWS_IN_PLACE } from "../../../domain/protocol-history.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type ClusterResponse, type CommandOptions, refused } from "../responses.ts";
 import { isReporting, isReplicating, isStoppedByHost, activePrimary, streamsFrom } from "../datasources.ts";
@@ -74,8 +73,7 @@ export function refuseInPlace(
   how: "recover" | "provision",
 ): ClusterResponse | null {
   const poll = ctx.live.hosts[name]?.poll;
-  if ((poll?.protocol ?? 0) < KNOWS_IN_PLACE)
-    return refused("not-supported", `--in-place needs a reporting agent of version 0.7.0 or later on '${name}'`);
+  if (!poll) return refused("not-supported", `--in-place needs a reporting agent on '${name}'`);
   if (how === "provision" || poll?.server?.engine === "postgres") return null;
   const remedy = `\`datasource ${name} provision --in-place\` deletes its data, and then clones`;
   return refused("not-supported", `only PostgreSQL can be rewound: ${remedy}`);

@@ -2,7 +2,6 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
 import { isReporting, isReplicating, activePrimary } from "../datasources.ts";
-import { AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { beginRestart } from "../operations/recovery.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
 import type { ClusterState, MemberRecord, OperatorRequest } from "../state.ts";
@@ -78,11 +77,10 @@ function findRestartBlocker(
   ctx: StepContext,
   name: MemberName,
   primary: MemberName,
-): { code: "wrong-state" | "not-supported"; detail: string } | null {
+): { code: "wrong-state"; detail: string } | null {
   const poll = ctx.live.hosts[name]?.poll;
   if (!poll || !isReporting(ctx, name))
     return { code: "wrong-state", detail: "is not reporting: start its agent first" };
-  if (isOldAgent(poll)) return { code: "not-supported", detail: `cannot do it: ${AGENT_TOO_OLD}` };
   // A restart ends when the member has caught up, which it cannot do with its replicator offline.
   if (ctx.durable.members[name]?.replicator === "offline")
     return { code: "wrong-state", detail: `has its replicator OFFLINE: \`replicator ${name} online\` first` };

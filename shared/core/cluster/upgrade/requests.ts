@@ -1,5 +1,4 @@
 /** The operator's commands for a major upgrade, and the other commands that it holds up. Spec: UPGRADE-2, UPGRADE-5 */
-import { KNOWS_UPGRADES } from "../../../domain/protocol-history.ts";
 import { formatUtcIso } from "../../../domain/utc.ts";
 import {
   emit,
@@ -106,12 +105,7 @@ function beginUpgrade(
 }
 
 function findObstacle(ctx: StepContext, primary: string): ClusterResponse | null {
-  const { members, identities, policy } = ctx.durable;
-  const old = Object.keys(identities).find(
-    (name) => identities[name]?.protocol !== 0 && (identities[name]?.protocol ?? 0) < KNOWS_UPGRADES,
-  );
-  if (old !== undefined)
-    return refused("agent-too-old", `the agent of '${old}' is too old for this: upgrade Interrex there first`);
+  const { members, policy } = ctx.durable;
   if (policy !== "automatic")
     return refused("wrong-state", "an upgrade goes back by itself if it fails: `set policy automatic` first");
   const replicas = Object.keys(members).filter((name) => name !== primary);

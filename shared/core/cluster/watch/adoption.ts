@@ -137,14 +137,9 @@ function offerIfReady(ctx: StepContext, { primary }: PhaseOf<"founding">, op: nu
   startEpoch(ctx, { member: primary, parent: 0, op, how: "adopt", proof: "founded" });
 }
 
-/**
- * Whether an agent has probed its server since the `adopt` command. Agents of the first release do not say when they
- * probed, so their poll's nonce is used.
- */
+/** Whether an agent has probed its server since the `adopt` command. */
 function hasProbedAgain({ live }: ClusterState, name: string): boolean {
-  const poll = live.hosts[name]?.poll;
-  const nonce = poll?.protocol === 1 ? poll.nonce : poll?.server?.lookedAfter;
-  return (parseNonceCounter(live, nonce ?? null) ?? 0) > live.stepNonce;
+  return (parseNonceCounter(live, live.hosts[name]?.poll.server?.lookedAfter ?? null) ?? 0) > live.stepNonce;
 }
 
 /**

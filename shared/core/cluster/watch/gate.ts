@@ -56,7 +56,7 @@ export function refuseWhileWatched(ctx: StepContext, event: ClusterEvent): Clust
 
 function isHarmless({ durable: { phase } }: ClusterState, event: ClusterEvent): boolean {
   if (event.kind === "hosts") return HOST_CHANGES.has(event.change.kind);
-  if (event.kind === "job") return event.request.kind === "check" || event.request.kind === "checked";
+  if (event.kind === "job") return event.request.kind === "check";
   if (event.kind !== "command") return EVENTS.has(event.kind);
   // Two more commands are allowed with force. `datasource-recover` lets an agent back in that has lost its state, and
   // `failover` ends an adoption whose primary has died.

@@ -79,20 +79,16 @@ test("on MariaDB a commit can wait for one replica, and more are refused", () =>
   expect(set(cluster, ONE).answer).toMatchObject({ kind: "accepted" });
 });
 
-test("on MySQL, making commits wait for two replicas is refused while an agent is too old to support it, and accepted afterwards", () => {
+test("on MySQL, making commits wait for two replicas is accepted", () => {
   const cluster = running();
   const two = { ...ONE, k: 2 };
   for (const host of ["db1", ...REPLICAS]) {
     const known = cluster.state.live.hosts[host]!;
     known.poll = {
       ...known.poll,
-      protocol: host === "db3" ? 2 : 3,
       server: { ...known.poll.server!, engine: "mysql" },
     };
   }
-  expect(refusalOf(set(cluster, two))).toBe("not-supported");
-  const old = cluster.state.live.hosts["db3"]!;
-  old.poll = { ...old.poll, protocol: 3 };
   expect(set(cluster, two).answer).toMatchObject({ kind: "accepted" });
 });
 

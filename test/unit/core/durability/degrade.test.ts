@@ -141,10 +141,9 @@ describe("with the policy `degrade`, when a synchronous replica does not acknowl
     expect(cluster.state.durable.electorate.members).toEqual(["db1"]);
   });
 
-  test("the coordinator sends degrade_ms to the primary's agent in its replies, unless that agent's protocol is too old", () => {
+  test("the coordinator sends degrade_ms to the primary's agent in its replies", () => {
     const cluster = pair();
     expect(poll(cluster, "db1").answer).toMatchObject({ reply: { degradeMs } });
-    expect(poll(cluster, "db1", { protocol: 6 }).answer).not.toHaveProperty("reply.degradeMs");
   });
 });
 
@@ -196,12 +195,6 @@ describe("with `degrade`, a synchronous replica whose agent is silent", () => {
     expect(reasonsOf(told, "sync-degraded")).toEqual([]);
     expect(durabilityProblem(cluster.state)).toBeNull();
     block(cluster, 12, { db2: null });
-    expect(primarySet(cluster)).toEqual(UNPROTECTED);
-  });
-
-  test("is no longer waited for by commits after silent_ms, if the primary's agent is too old to report how long commits wait", () => {
-    const cluster = pair();
-    seconds(cluster, 23, () => ({ db1: { protocol: 6 }, db2: null }));
     expect(primarySet(cluster)).toEqual(UNPROTECTED);
   });
 });

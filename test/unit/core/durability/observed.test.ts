@@ -96,7 +96,6 @@ test.each([
   ["is not reporting", (cluster: Cluster) => round(cluster, ["db1"])],
   ["does not answer", (cluster: Cluster) => poll(cluster, "db1", { server: { report: { state: "unresponsive" } } })],
   ["not yet seen", (cluster: Cluster) => poll(cluster, "db1", { server: { sync: null } })],
-  ["too old", (cluster: Cluster) => poll(cluster, "db1", { protocol: 2 })],
 ])("sync durability is shown as unconfirmed when the primary's state is: %s", (_, act) => {
   const cluster = settled();
   act(cluster);

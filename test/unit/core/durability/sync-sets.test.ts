@@ -34,6 +34,8 @@ import { step } from "#shared/core/cluster/step.ts";
 import { newLiveState, type ClusterState } from "#shared/core/cluster/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { refusalOf, routeOf } from "../listening.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { say } from "../living.ts";
 
 const ALL = { k: 1, members: REPLICAS, isTaken: true };
 
@@ -139,6 +141,7 @@ describe("a sync set (the list of replicas that may acknowledge a commit)", () =
   test("becomes empty when too few replicas are left and the policy is `degrade`, and the previous set is kept for failovers", () => {
     const cluster = synchronous({ onLoss: "degrade" });
     round(cluster);
+    say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, ackWaitMs: 60_000 } } });
     for (let turn = 0; turn < 4; turn += 1) round(cluster, REPLICAS);
     expect(setsOf(cluster)).toEqual([ALL, { k: 0, members: [], isTaken: true }]);
   });

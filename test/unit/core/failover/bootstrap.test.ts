@@ -24,7 +24,10 @@ const SERVING = { server: { phase: "observing", report: WRITABLE } } as const;
 const OTHER_SYSTEM = "7399999999999999999";
 
 function withNames(detail: string): ServerHealth {
-  return { ...UNKNOWN_HEALTH, troubles: [{ code: "own-standby-names", detail }] };
+  return {
+    ...UNKNOWN_HEALTH,
+    troubles: [{ code: "own-standby-names", detail, names: detail.match(/[\w*.-]+/g) ?? [] }],
+  };
 }
 
 const VARIABLE = "rpl_semi_sync_source_enabled";
@@ -161,10 +164,8 @@ describe("a new dataservice does not start its first epoch", () => {
     expect(heard.commands).toEqual([]);
   });
 
-  test.each([
-    ["more than one acknowledgement on MariaDB", "mariadb", 2],
-    ["synchronous durability on MySQL", "mysql", 1],
-  ] as const)("with %s", (_, engine, k) => {
+  test("with more than one acknowledgement on MariaDB", () => {
+    const [engine, k] = ["mariadb", 2] as const;
     const cluster = createdCluster();
     const syncPolicy = { k, onLoss: "block" } as const;
     cluster.state.durable = { ...cluster.state.durable, durability: "sync", syncPolicy };

@@ -175,17 +175,17 @@ test.each([
 );
 
 describe("the event that counts the client sessions which connectors moved to the new primary in a failover", () => {
-  function report(cluster: Cluster, moves: Partial<SessionMoves>, protocol = PROTOCOL_VERSION): void {
+  function report(cluster: Cluster, moves: Partial<SessionMoves>): void {
     const sessions = { epoch: 1, leaving: 0, parked: 0, moved: 0, cut: [], ...moves };
     const forecast = { keepsSessions: true, wouldCut: [] };
     const connector = { pid: 7, state: "online" as const, created: 0, active: 0, targets: [], forecast, sessions };
-    say(cluster, ROUTER, { protocol, connector });
+    say(cluster, ROUTER, { connector });
   }
 
-  function failedOver(moves: Partial<SessionMoves>, protocol?: number) {
+  function failedOver(moves: Partial<SessionMoves>) {
     const cluster = runningCluster();
     const told = listen(cluster);
-    report(cluster, moves, protocol);
+    report(cluster, moves);
     failOver(cluster);
     const [{ op } = { op: 0 }] = reasonsOf(told, "failover-completed");
     return { cluster, op, counted: () => reasonsOf(told, "sessions-moved") };
@@ -225,12 +225,11 @@ describe("the event that counts the client sessions which connectors moved to th
     expect(counted()).toMatchObject([{ op, parked: 3 }]);
   });
 
-  test.each<[string, Partial<SessionMoves>, number]>([
-    ["there were none", {}, PROTOCOL_VERSION],
-    ["the report is about another epoch", { epoch: 0, moved: 2 }, PROTOCOL_VERSION],
-    ["the connector is too old to move any", { moved: 2 }, 5],
-  ])("is not logged if %s", (_, moves, protocol) => {
-    const { cluster, counted } = failedOver(moves, protocol);
+  test.each<[string, Partial<SessionMoves>]>([
+    ["there were none", {}],
+    ["the report is about another epoch", { epoch: 0, moved: 2 }],
+  ])("is not logged if %s", (_, moves) => {
+    const { cluster, counted } = failedOver(moves);
     passWithout(cluster, 11_000, []);
     expect([counted(), cluster.state.live.awaitedMoves]).toEqual([[], null]);
   });

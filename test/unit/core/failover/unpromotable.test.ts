@@ -183,7 +183,7 @@ test.each([
   (method, isRecovered) => {
     const cluster = pair(stopped());
     setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
-    say(cluster, "db2", { protocol: 6, rebuild: { method, hasData: true } });
+    say(cluster, "db2", { rebuild: { method, hasData: true } });
     passWithout(cluster, 1_000, []);
     expect(cluster.state.durable.plan?.kind === "recover").toBe(isRecovered);
   },

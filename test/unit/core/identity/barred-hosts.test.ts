@@ -29,8 +29,8 @@ function changed(how: HostChange): Cluster {
   return cluster;
 }
 
-function barredAt(cluster: Cluster, host: string, protocol = 4) {
-  const { answer } = poll(cluster, host, { protocol });
+function barredAt(cluster: Cluster, host: string) {
+  const { answer } = poll(cluster, host);
   if (answer.kind !== "reply") throw new Error(`${host} is refused`);
   return answer.reply.barred;
 }
@@ -42,10 +42,6 @@ test("a primary whose token is revoked loses its routes at once, and is replaced
   expect(listProblems(cluster.state)).toMatchObject([{ member: "db1", code: "token-revoked", severity: "critical" }]);
   live(cluster, WAIT_MS + 2_000, { silent: ["db1"] });
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2", proof: "expired", opened: true });
-});
-
-test("agents with an older protocol are not sent the list of hosts whose tokens were revoked", () => {
-  expect(barredAt(changed({ kind: "bar-host", name: "db1" }), "db2", 3)).toBeUndefined();
 });
 
 test("a primary whose token was revoked stays the primary if its agent polls with a new token in time", () => {

@@ -5,7 +5,6 @@ import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { type ClusterStep, newLiveState } from "#shared/core/cluster/state.ts";
 import { buildStatus } from "#shared/core/cluster/status.ts";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
-import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { parseVoucher, serializeVoucher } from "#shared/domain/voucher.ts";
 import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import {
@@ -28,10 +27,10 @@ import {
 
 const TAKEOVER = { kind: "coordinator-takeover", random: 0.25 } as const;
 
-function original(protocol = PROTOCOL_VERSION): Cluster {
+function original(): Cluster {
   const cluster = runningCluster();
   send(cluster, { kind: "placed", place: "here", random: 0 });
-  for (const host of [...MEMBERS, ROUTER, ...MEMBERS]) poll(cluster, host, { protocol });
+  for (const host of [...MEMBERS, ROUTER, ...MEMBERS]) poll(cluster, host);
   return cluster;
 }
 
@@ -139,17 +138,6 @@ describe("a coordinator that was started elsewhere from a copy of its storage", 
     poll(moved, "db1", { electorateVersion: 9, installation: { number, mac: "", electorate: [...MEMBERS, "db5"] } });
     confirm(moved, REPLICAS);
     expect(listProblems(moved.state)).toMatchObject([{ detail: expect.stringContaining("a report from db5.") }]);
-  });
-
-  test("refuses agents with an older protocol until all members have polled, so that they fall back to promises", () => {
-    const moved = startedIn("there", original(2));
-    for (const host of ["db1", "db2", "db3"]) {
-      expect(poll(moved, host).answer).toMatchObject({ refusal: { code: "coordinator-taking-over" } });
-    }
-    poll(moved, "db4");
-    const { answer } = poll(moved, "db1", { leaseRemainingMs: 1_000 });
-    expect(answer).toMatchObject({ reply: { lease: { epoch: 1 } } });
-    expect(answer).not.toHaveProperty("reply.installation");
   });
 });
 

@@ -51,7 +51,7 @@ test("an agent that has lost its state is refused, even after a recovery without
 const WRITES = { phase: "observing", report: { state: "running", inRecovery: false, writable: true } } as const;
 
 function mustFence(cluster: Cluster, host: string, { server, ...patch }: PollPatch = {}): boolean {
-  const { answer } = poll(cluster, host, { protocol: 6, ...patch, server: { ...WRITES, ...server } });
+  const { answer } = poll(cluster, host, { ...patch, server: { ...WRITES, ...server } });
   return answer.kind === "refused" && answer.refusal.mustFence === true;
 }
 
@@ -64,7 +64,6 @@ test.each<[string, PollPatch]>([
   ["is read-only", { server: { report: IN_RECOVERY } }],
   ["is at another address", { server: { endpoint: { host: "elsewhere", port: 5432 } } }],
   ["has another system identifier", { server: { systemId: "1" } }],
-  ["has an agent that is too old for the order", { protocol: 5 }],
 ])("an agent that has lost its state is not told to fence a server that %s", (_, patch) => {
   expect(mustFence(forgetful(), "db1", patch)).toBe(false);
 });

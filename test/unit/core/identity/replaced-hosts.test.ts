@@ -7,7 +7,7 @@ import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { Poll } from "#shared/domain/messages.ts";
-import { isProtocol1Name, isValidName } from "#shared/domain/names.ts";
+import { isValidName } from "#shared/domain/names.ts";
 import { buildCopyIncarnation, isMemberStream, buildStreamName } from "#shared/domain/host-replacement.ts";
 import { ask, healthyPoll, runningCluster, type Cluster } from "../builders.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
@@ -137,10 +137,10 @@ test("with synchronous durability, a new host is refused until it has the stream
 });
 
 test.each(["db1", "a".repeat(32), `${"a".repeat(54)}.example`])(
-  "the replication stream name for a new host of member %s is valid in every protocol version that accepts the member's name",
+  "the replication stream name for a new host of member %s is valid, and keeps within 32 characters if the member's name does",
   (member) => {
     const name = buildStreamName(member, "4f07c2");
-    expect([isValidName(name), isProtocol1Name(name)]).toEqual([true, isProtocol1Name(member)]);
+    expect([isValidName(name), name.length <= 32]).toEqual([true, member.length <= 32]);
     expect([member, "db2"].map((each) => isMemberStream(name, each))).toEqual([true, false]);
   },
 );

@@ -20,7 +20,7 @@ function settle(cluster: Cluster): void {
 function afterSwitches(): Cluster {
   const cluster = runningCluster();
   live(cluster, 1_000);
-  for (const host of MEMBERS) say(cluster, host, { protocol: 6, rebuild: { method: "clone", hasData: true } });
+  for (const host of MEMBERS) say(cluster, host, { rebuild: { method: "clone", hasData: true } });
   for (const to of ["db2", "db3"]) {
     ask(cluster, { kind: "switch", to });
     settle(cluster);

@@ -33,7 +33,7 @@ const ELECTORS = ["db1", "db2", "db3"];
 function paired(): Cluster {
   const first = runningCluster();
   send(first, { kind: "paired", pair: PAIR, other: null });
-  for (const host of [...MEMBERS, ROUTER, ...MEMBERS, ROUTER]) poll(first, host, { protocol: 3 });
+  for (const host of [...MEMBERS, ROUTER, ...MEMBERS, ROUTER]) poll(first, host);
   return first;
 }
 
@@ -269,7 +269,7 @@ describe("the originally active coordinator of a pair", () => {
 });
 
 // Spec: STANDBY-4
-test("an agent is sent the addresses of both coordinators until it confirms them, and one too old for that is listed as a problem", () => {
+test("an agent is sent the addresses of both coordinators until it confirms them, and one that has not is listed as a problem", () => {
   const first = paired();
   const told = (patch: Parameters<typeof poll>[2]) => {
     const { answer } = poll(first, "db2", patch);
@@ -277,7 +277,7 @@ test("an agent is sent the addresses of both coordinators until it confirms them
   };
   expect(told({ coordinatorsId: 6 })).toEqual({ id: 7, addresses: [PAIR.own, PAIR.other] });
   expect(told({})).toBeUndefined();
-  expect(told({ coordinatorsId: undefined, protocol: 2 })).toBeUndefined();
+  expect(told({ coordinatorsId: undefined })).toMatchObject({ id: 7 });
   tell(first, standbyOf(first));
   expect(listProblems(first.state)).toMatchObject([{ code: "standby-unknown", facts: { hosts: ["db2"] } }]);
 });

@@ -173,7 +173,7 @@ function report(cluster: Cluster, count = 1) {
   }));
   const open = openPatch(1 + count);
   const server = { ...open.server, position: position("0/3000100", 1 + 5 * count, history) };
-  return poll(cluster, "db1", { ...open, protocol: 5, released: count, localReigns, waived: ["db2"], server }).answer;
+  return poll(cluster, "db1", { ...open, released: count, localReigns, waived: ["db2"], server }).answer;
 }
 
 describe("when a primary reports epochs that it began on its own after `rex agent continue`, the coordinator", () => {

@@ -153,7 +153,7 @@ test.each([
   (machine, id) => {
     const cluster = runningCluster();
     const replyTo = (host: string, patch: PollPatch) => {
-      const { answer } = poll(cluster, host, { protocol: 5, ...patch });
+      const { answer } = poll(cluster, host, { ...patch });
       if (answer.kind !== "reply") throw new Error(answer.kind);
       return answer.reply;
     };

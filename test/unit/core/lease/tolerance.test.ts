@@ -1,7 +1,7 @@
 /** The coordinator is patient with silence, and quick on evidence. Spec: CALM-1 */
 import { describe, expect, test } from "vitest";
 import { isCoordinatorOverdue } from "#shared/core/member/promises.ts";
-import { type Lease, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { type Lease } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
   ask,
@@ -98,7 +98,7 @@ function settled(): Cluster {
 
 // Spec: SYNC-6
 describe("a silent synchronous primary", () => {
-  const refused = { server: { ...endedPatch("db1").server, health: { ...UNKNOWN_HEALTH, isUpstreamRefused: true } } };
+  const refused = endedPatch("db1");
 
   test.each([
     ["nobody", []],

@@ -37,7 +37,7 @@ import {
 import { endStreams, round, synchronous, talk } from "../synchronous.ts";
 
 function allow(cluster: Cluster, method: RebuildMethod = "clone"): Cluster {
-  for (const host of MEMBERS) say(cluster, host, { protocol: 3, rebuild: { method, hasData: true } });
+  for (const host of MEMBERS) say(cluster, host, { rebuild: { method, hasData: true } });
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
   return cluster;
 }

@@ -5,7 +5,6 @@ import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { ONLY_GTIDS_RESET } from "#shared/domain/loss.ts";
 import { type Command, type ProblemReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
-import { KNOWS_IN_PLACE } from "#shared/domain/protocol-history.ts";
 import { ask, type Cluster, MEMBERS, position, runningCluster, setDurable, STOPPED } from "../builders.ts";
 import { type Fault, further, killServer, live, liveUntil, restartCoordinator, say, serverOf } from "../living.ts";
 
@@ -23,7 +22,7 @@ function binlogCluster(): Cluster {
 }
 
 function allow(cluster: Cluster, method: RebuildMethod = "clone"): Cluster {
-  for (const host of MEMBERS) say(cluster, host, { protocol: KNOWS_IN_PLACE, rebuild: { method, hasData: true } });
+  for (const host of MEMBERS) say(cluster, host, { rebuild: { method, hasData: true } });
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
   return cluster;
 }
@@ -112,7 +111,7 @@ test("a conflict outlasts a reset of the member's GTIDs, which keeps its rows in
 
 test("an operator's `provision` of a member that has stopped at a conflict is reported too", () => {
   const cluster = binlogCluster();
-  say(cluster, "db2", { protocol: KNOWS_IN_PLACE, ...stoppedAt(DUPLICATE) });
+  say(cluster, "db2", { ...stoppedAt(DUPLICATE) });
   live(cluster, 500);
   ask(cluster, { kind: "datasource-provision", member: "db2", from: null });
   untilReplaced(cluster, "db2");

@@ -12,16 +12,14 @@ const FENCE: Command = { kind: "fence", id: "1", op: 1, epoch: 1, deadlineMs: 5_
 function isPermitted(change: (cluster: Cluster) => void = () => {}, command: Command = FENCE): boolean {
   const cluster = switchRows["switch-stopping"]();
   for (const host of Object.keys(cluster.polls)) poll(cluster, host);
-  say(cluster, "db2", { protocol: 5 });
   change(cluster);
   say(cluster, "db2", { server: { engine: "mysql" } });
   return "mayDemote" in withDemotion(cluster.state, cluster.polls["db2"]!, command);
 }
 
-test("a switch may demote the old primary without restarting its server only if its agent supports that and all connectors report", () => {
+test("a switch may demote the old primary without restarting its server only if all connectors report", () => {
   expect(isPermitted()).toBe(true);
   expect(isPermitted(undefined, { ...FENCE, patienceMs: 0 })).toBe(false);
-  expect(isPermitted((cluster) => say(cluster, "db2", { protocol: 4 }))).toBe(false);
   expect(isPermitted((cluster) => poll(cluster, "db2", { hostOrder: "stop" }))).toBe(false);
   const silence = (silent: string) => (cluster: Cluster) => {
     pass(cluster, 4_500);
@@ -39,7 +37,7 @@ test("a switch may demote the old primary without restarting its server only if 
 // Spec: SWITCH-11
 test("in a switch, the command that stops the old primary's writes is marked urgent if its host is shutting down", () => {
   const cluster = switchRows["switch-preparing"]();
-  poll(cluster, "db2", { protocol: 5, hostOrder: "stop" });
+  poll(cluster, "db2", { hostOrder: "stop" });
   say(cluster, "db2", { server: { engine: "mariadb" } });
   const command = cluster.state.durable.commands["db2"]!;
   expect(withDemotion(cluster.state, cluster.polls["db2"]!, command)).toEqual({ ...command, isUrgent: true });

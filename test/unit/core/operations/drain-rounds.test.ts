@@ -1,7 +1,6 @@
 /** A switch whose transactions stall. Spec: SWITCH-12 */
 import { expect, test } from "vitest";
 import type { Command, ConnectorReport } from "#shared/domain/messages.ts";
-import { KNOWS_DRAIN_ROUNDS } from "#shared/domain/protocol-history.ts";
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import { buildTransactionsReport } from "#shared/domain/transactions.ts";
 import { ask, type Cluster, epochOf, ROUTER, runningCluster } from "../builders.ts";
@@ -14,10 +13,8 @@ const TRANSACTION = { user: "app", database: "shop", client: "web", ageMs: 400, 
 const stepOf = (cluster: Cluster) => cluster.state.durable.plan?.step.kind;
 
 /** Runs a switch whose primary reports a stall of `stalledMs` whenever it may. Returns each block's stall limit. */
-function stallLimits(stalledMs: number, protocol = KNOWS_DRAIN_ROUNDS) {
+function stallLimits(stalledMs: number) {
   const cluster = runningCluster();
-  say(cluster, "db1", { protocol });
-  say(cluster, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
   live(cluster, 2_000);
   const told = listen(cluster);
   const limits: (number | undefined)[] = [];
@@ -43,7 +40,6 @@ function stallLimits(stalledMs: number, protocol = KNOWS_DRAIN_ROUNDS) {
 function report(cluster: Cluster, round: ConnectorReport["round"]): void {
   const sessions = { epoch: epochOf(cluster), leaving: 1, parked: 0, moved: 0, cut: [] };
   say(cluster, ROUTER, {
-    protocol: KNOWS_DRAIN_ROUNDS,
     connector: { pid: 7, state: "on-hold", created: 1, active: 1, targets: [], sessions, round },
   });
 }
@@ -54,10 +50,6 @@ test("a switch that idle transactions keep from draining sessions retries with g
 
 test("if a transaction has been idle for the whole drain timeout, a switch makes only one more attempt to drain sessions", () => {
   expect(stallLimits(5_000)).toEqual([400, undefined]);
-});
-
-test("a switch does not tell an older agent to stop draining sessions early when a transaction is idle", () => {
-  expect(stallLimits(400, 5)).toEqual([undefined]);
 });
 
 test("if a connector reports an idle transaction, a switch starts a new attempt to drain sessions, and waits for that connector", () => {
@@ -74,9 +66,6 @@ test("if a connector reports an idle transaction, a switch starts a new attempt 
   expect(stepOf(cluster)).toBe("settling");
 });
 
-test("connectors are not told to retry draining sessions while the primary is blocking sessions, or if they are too old to retry", () => {
-  const [draining, holding] = [switchRows["switch-draining"](), switchRows["switch-holding"]()];
-  say(draining, ROUTER, { protocol: KNOWS_DRAIN_ROUNDS });
-  say(holding, ROUTER, { protocol: 5 });
-  for (const cluster of [draining, holding]) expect(routeOf(cluster, "read-write")).not.toHaveProperty("round");
+test("connectors are not told to retry draining sessions while the primary is blocking sessions", () => {
+  expect(routeOf(switchRows["switch-draining"](), "read-write")).not.toHaveProperty("round");
 });

@@ -5,7 +5,6 @@ import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import { type Command, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
-import { KNOWS_IN_PLACE } from "#shared/domain/protocol-history.ts";
 import { ask, type Cluster, MEMBERS, runningCluster } from "../builders.ts";
 import { failing, further, killServer, live, liveUntil, say, serverOf } from "../living.ts";
 
@@ -13,9 +12,9 @@ const RECOVER = { kind: "datasource-recover", member: "db1" } as const;
 const PROVISION = { kind: "datasource-provision", member: "db1", from: null } as const;
 
 /** db2 has replaced db1, which has 4096 bytes of its own. */
-function diverged({ protocol = KNOWS_IN_PLACE, hasThirdCopy = true } = {}): Cluster {
+function diverged({ hasThirdCopy = true } = {}): Cluster {
   const cluster = runningCluster();
-  for (const host of MEMBERS) say(cluster, host, { protocol, rebuild: { method: "clone", hasData: true } });
+  for (const host of MEMBERS) say(cluster, host, { rebuild: { method: "clone", hasData: true } });
   killServer(cluster, "db1");
   liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
   const own = serverOf(cluster, "db1").position;
@@ -49,13 +48,6 @@ test("a rebuild or clone may overwrite a member's data in place only with --in-p
   expect(firstRepair(pair(), PROVISION)).not.toHaveProperty("inPlace");
   expect(firstRepair(pair(), { ...RECOVER, inPlace: true })).toMatchObject({ kind: "rebuild", inPlace: "always" });
   expect(firstRepair(pair(), { ...PROVISION, inPlace: true })).toMatchObject({ kind: "provision", inPlace: "always" });
-});
-
-test("an agent of an earlier release is never told to rebuild a member in place, over its old data", () => {
-  const old = () => diverged({ protocol: KNOWS_IN_PLACE - 1 });
-  expect(firstRepair(old(), RECOVER)).not.toHaveProperty("inPlace");
-  for (const request of [RECOVER, PROVISION])
-    expect(ask(old(), { ...request, inPlace: true }).answer).toMatchObject({ refusal: { code: "not-supported" } });
 });
 
 test("`ls` keeps naming --in-place after a clone did not fit, although later attempts to start the server have failed", () => {

@@ -12,7 +12,7 @@ const REFUSED = { code: "not-streaming" as const, detail: "1236 Got fatal error"
 
 function clusterWith(method: RebuildMethod, ...troubles: ProblemReport[]): Cluster {
   const cluster = runningCluster();
-  for (const host of MEMBERS) say(cluster, host, { protocol: 6, server: { engine: "mariadb" } });
+  for (const host of MEMBERS) say(cluster, host, { server: { engine: "mariadb" } });
   say(cluster, "db2", { rebuild: { method, hasData: true }, server: { health: { ...UNKNOWN_HEALTH, troubles } } });
   live(cluster, 500);
   return cluster;

@@ -13,7 +13,6 @@ const { drainMs } = MEDIUM_SETTINGS;
 const stepOf = (cluster: Cluster) => cluster.state.durable.plan?.step.kind;
 
 function writersRoute(cluster: Cluster) {
-  say(cluster, ROUTER, { protocol: 3 });
   return routeOf(cluster, "read-write");
 }
 
@@ -112,15 +111,6 @@ test("a coordinator that restarted in a switch does not tell connectors that the
   expect(writersRoute(cluster).inherits).toBeUndefined();
 });
 
-test.each(["switch-holding", "switch-returning"] as const)(
-  "routes sent to an older agent omit `switchTo` and `inherits`, which only serve to move sessions in a switch (step %s)",
-  (row) => {
-    const { answer } = poll(switchRows[row](), ROUTER, { protocol: 2 });
-    expect(answer).toMatchObject({ reply: { routes: [{ target: {} }, {}] } });
-    expect(JSON.stringify(answer)).not.toMatch(/switchTo|inherits/);
-  },
-);
-
 // Spec: POLL-7
 test.each([
   [5, 100],
@@ -142,13 +132,12 @@ test.each([
 
 // Spec: KEEP-7
 test.each([
-  { protocol: 5, takesMs: 200, preparations: 1 },
-  { protocol: 5, takesMs: 5_000, preparations: 2 },
-  { protocol: 5, takesMs: null, preparations: 2 },
-  { protocol: 4, takesMs: null, preparations: 1 },
+  { takesMs: 200, preparations: 1 },
+  { takesMs: 5_000, preparations: 2 },
+  { takesMs: null, preparations: 2 },
 ])(
-  "a switch holds no clients while a connector prepares to move sessions, unless it is too old (protocol $protocol, takes $takesMs ms)",
-  ({ protocol, takesMs, preparations }) => {
+  "a switch holds no clients while a connector prepares to move sessions (takes $takesMs ms)",
+  ({ takesMs, preparations }) => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
     const connector = {
@@ -156,13 +145,11 @@ test.each([
       active: 9,
       forecast: { keepsSessions: true, wouldCut: [] },
     };
-    poll(cluster, ROUTER, { protocol, connector });
+    poll(cluster, ROUTER, { connector });
     const { op } = cluster.state.durable.plan!;
     live(cluster, takesMs ?? 200);
     const { hold, prepareFor } = routeOf(cluster, "read-write");
-    expect([hold, prepareFor]).toEqual(
-      protocol === 5 ? [false, { op, target: "db3", readersMs: drainMs }] : [true, undefined],
-    );
+    expect([hold, prepareFor]).toEqual([false, { op, target: "db3", readersMs: drainMs }]);
     if (takesMs !== null) {
       const sessions = { epoch: epochOf(cluster), preparedFor: op, leaving: 0, parked: 0, moved: 0, cut: [] };
       say(cluster, ROUTER, { connector: { ...connector, sessions } });
@@ -177,7 +164,7 @@ test.each([
 test("if the primary's host is shutting down, a switch does not wait for read-only sessions on its target to finish", () => {
   const cluster = switchRows["switch-preparing"]();
   const forecast = { keepsSessions: true, wouldCut: [] };
-  poll(cluster, ROUTER, { protocol: 5, connector: { ...cluster.polls[ROUTER]!.connector!, active: 9, forecast } });
+  poll(cluster, ROUTER, { connector: { ...cluster.polls[ROUTER]!.connector!, active: 9, forecast } });
   say(cluster, "db2", { hostOrder: "stop" });
   live(cluster, 200);
   expect(routeOf(cluster, "read-write").prepareFor).toEqual({ op: cluster.state.durable.plan!.op, target: "db3" });
@@ -188,7 +175,7 @@ test("a switch waits for a session-keeping connector whose agent has stopped pol
   const cluster = switchRows["switch-preparing"]();
   const told = listen(cluster);
   const forecast = { keepsSessions: true, wouldCut: [] };
-  poll(cluster, ROUTER, { protocol: 5, connector: { ...cluster.polls[ROUTER]!.connector!, active: 0, forecast } });
+  poll(cluster, ROUTER, { connector: { ...cluster.polls[ROUTER]!.connector!, active: 0, forecast } });
   live(cluster, MEDIUM_SETTINGS.silentMs - 1_000, { silent: [ROUTER] });
   expect(stepOf(cluster)).toBe("preparing");
   live(cluster, 5_000, { silent: [ROUTER] });

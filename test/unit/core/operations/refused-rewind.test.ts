@@ -11,7 +11,7 @@ test.each([
   ["rebuild-not-allowed", "datasource db2 provision"],
 ])("after a rebuild is refused with %s, the first remedy is `%s`, and the setting is named", (agentCode, command) => {
   const cluster = runningCluster();
-  say(cluster, "db2", { protocol: 6, rebuild: { method: "rewind", hasData: true } });
+  say(cluster, "db2", { rebuild: { method: "rewind", hasData: true } });
   live(cluster, 500);
   const { state } = cluster;
   const record = { ...state.durable.members["db2"], state: "failed" } as MemberRecord;

@@ -529,7 +529,6 @@ describe("a switch whose primary has been stopped", () => {
 
   // Spec: KEEP-4
   function inherited({ cluster }: ReturnType<typeof undone>) {
-    say(cluster, ROUTER, { protocol: 3 });
     return routeOf(cluster, "read-write").inherits;
   }
 

@@ -4,20 +4,19 @@ import type { LogNeed } from "#shared/domain/messages.ts";
 import { endedPatch, poll, releasedPatch, ROUTER, runningCluster, type Cluster } from "../builders.ts";
 import { live } from "../living.ts";
 
-function needsOf(cluster: Cluster, host: string, protocol = 2): LogNeed[] | null | undefined {
-  const { answer } = poll(cluster, host, { protocol });
+function needsOf(cluster: Cluster, host: string): LogNeed[] | null | undefined {
+  const { answer } = poll(cluster, host);
   return answer.kind === "reply" ? answer.reply.logNeeds : null;
 }
 
 // Spec: SLOT-1
-test("each agent is told which log the other members still need, unless it has protocol version 1", () => {
+test("each agent is told which log the other members still need", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
   const needs = needsOf(cluster, "db1") ?? [];
   expect(needs.map(({ member }) => member)).toEqual(["db2", "db3", "db4"]);
   expect(needs.every(({ from }) => from !== null)).toBe(true);
   expect(needsOf(cluster, "db2")?.map(({ member }) => member)).toEqual(["db1", "db3", "db4"]);
-  expect(needsOf(cluster, "db2", 1)).toBeUndefined();
   expect(needsOf(cluster, ROUTER)).toBeUndefined();
 });
 

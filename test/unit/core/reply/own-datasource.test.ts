@@ -5,8 +5,8 @@ import { MEMBERS, poll, releasedPatch, ROUTER, runningCluster, type Cluster } fr
 import { live } from "../living.ts";
 import { round, synchronous } from "../synchronous.ts";
 
-function sent(cluster: Cluster, host: string, protocol = 2): OwnDatasource | null | undefined {
-  const { answer } = poll(cluster, host, { protocol });
+function sent(cluster: Cluster, host: string): OwnDatasource | null | undefined {
+  const { answer } = poll(cluster, host);
   return answer.kind === "reply" ? answer.reply.datasource : null;
 }
 
@@ -28,9 +28,8 @@ test("the reply to a poll tells a member whether it is a synchronous replica", (
   expect(MEMBERS.map((name) => sent(cluster, name)?.isSync)).toEqual([false, true, true, true]);
 });
 
-test("an agent of protocol version 1 and a host without a server are sent no datasource state", () => {
+test("a host without a server is sent no datasource state", () => {
   const cluster = runningCluster();
   live(cluster, 2_000);
-  expect(sent(cluster, "db2", 1)).toBeUndefined();
   expect(sent(cluster, ROUTER)).toBeUndefined();
 });

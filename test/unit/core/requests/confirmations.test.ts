@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { isOperationRunning } from "#shared/core/cluster/confirmations.ts";
 import type { Command } from "#shared/domain/messages.ts";
-import { ask, type Cluster, MEMBERS, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
+import { ask, type Cluster, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
 import { listen } from "../listening.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
 
@@ -80,14 +80,6 @@ test("a change of settings names the agents that have not confirmed it", () => {
   send(cluster, { kind: "settings", change: { maxLatencyMs: 5_000 }, by: "operator" });
   live(cluster, 5_100, { silent: [ROUTER] });
   expect(named()).toEqual([ROUTER]);
-});
-
-test("a token revocation counts as unconfirmed by an agent that is too old to support it", () => {
-  const { cluster, named } = watched();
-  for (const host of [...MEMBERS, ROUTER]) say(cluster, host, { protocol: host === "db2" ? 3 : 4 });
-  send(cluster, { kind: "hosts", change: { kind: "bar-host", name: "db3" }, by: "operator" });
-  live(cluster, 5_100, { silent: ["db3"] });
-  expect(named()).toEqual(["db2"]);
 });
 
 // Spec: COMMAND-3

@@ -109,15 +109,6 @@ describe("a provision (a member's data is replaced by a clone)", () => {
     ["from the member itself", (cluster) => provision(cluster, "db4", "db4"), "target-not-eligible"],
     ["from an unknown member", (cluster) => provision(cluster, "db4", "db9"), "target-not-eligible"],
     [
-      "by an agent of the first release",
-      (cluster) => {
-        say(cluster, "db4", { protocol: 1 });
-        live(cluster, 1_000);
-        return provision(cluster, "db4");
-      },
-      "not-supported",
-    ],
-    [
       "of a member that is not reporting",
       (cluster) => {
         live(cluster, 5_000, { silent: ["db4"] });
@@ -289,14 +280,6 @@ describe("a clone that still runs after an operator's command has interrupted it
     expect(cluster.state.durable.plan).toMatchObject({ member: "db4", step: { kind: "verifying" } });
     ask(cluster, { kind: "cancel" });
     expect(cluster.state.durable.plan).toMatchObject({ step: { kind: "cancelling" } });
-  });
-
-  test("cannot be cancelled if the agent has protocol version 1", () => {
-    const cluster = interrupted();
-    say(cluster, "db4", { protocol: 1 });
-    live(cluster, 1_000, { obey: copies });
-    expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("not-supported");
-    expect(listProblems(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "" }));
   });
 });
 
