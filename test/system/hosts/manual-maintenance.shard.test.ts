@@ -118,6 +118,7 @@ onInstalledHosts(
       await company.stopWriting();
       await psql(company, "DROP TABLE t; SELECT lo_from_bytea(7000, 'kept')");
       await run(company, "rehearse-upgrade");
+      await company.rex("set durability async");
       await company.rex("set policy maintenance");
 
       await db1.type(`runuser -l postgres -c '/usr/lib/postgresql/17/bin/pg_ctl -D ${OLD} stop -m fast'`);
