@@ -1,7 +1,7 @@
 /**
  * One exchange between the two coordinators of a dataservice: each learns the other's state, and the standby gets a
  * copy from the active one. This code only relays messages. Each coordinator evaluates them itself
- * (shared/core/cluster/identity/standby.ts).
+ * (shared/core/cluster/coordinators/standby.ts).
  */
 import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";

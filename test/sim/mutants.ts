@@ -1,5 +1,5 @@
 /** Machines with one rule less. What they break, the checkers must see. Spec: LEASE-4 */
-import type { ClusterState, ClusterStep, DurableState } from "#shared/core/cluster/state.ts";
+import type { ClusterState, ClusterStep, DurableState } from "#shared/core/cluster/state/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { MemberServerReport, Poll } from "#shared/domain/messages.ts";
 import type { MemberDurable, MemberState, MemberStep } from "#shared/core/member/state.ts";

@@ -1,5 +1,5 @@
 /** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/reference/metrics.md lists them. */
-import type { Measures } from "#shared/core/cluster/measures.ts";
+import type { Measures } from "#shared/core/cluster/views/measures.ts";
 import { FAILOVER_STEPS } from "#shared/domain/failover-times.ts";
 import { buildForecastSamples } from "#shared/domain/cut-forecast.ts";
 import { LOG_UNITS, positionNumber, getLogUnit } from "#shared/domain/position.ts";

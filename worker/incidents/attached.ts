@@ -1,6 +1,6 @@
 /** Finds the incident report that a webhook sends along with an event. */
-import type { ClusterState } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
 import { attempt } from "../object/attempt.ts";
 import type { LoggedEvent } from "../object/events.ts";

@@ -2,7 +2,7 @@
  * Tracks an incident's doubts. A doubt is a former primary that may have had writes which the new primary lacks.
  * Tracking continues long after the incident has ended. These functions mutate the record. Spec: INCIDENT-2
  */
-import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterState, ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { withoutStatements } from "#shared/domain/errant.ts";
 import type { Loss } from "#shared/domain/loss.ts";
 import { parseLsn } from "#shared/domain/position.ts";

@@ -2,11 +2,11 @@
  * Adds the facts from each step of the state machine to an incident's record, even long after the incident has ended.
  * These functions mutate the record.
  */
-import { getMemberEngine } from "#shared/core/cluster/engines.ts";
-import type { FailoverCause, LogEvent } from "#shared/core/cluster/events.ts";
+import { getMemberEngine } from "#shared/core/cluster/members/engines.ts";
+import type { FailoverCause, LogEvent } from "#shared/core/cluster/state/events.ts";
 import { isLogReset } from "#shared/core/cluster/identity/lost-log.ts";
-import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
-import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import { writeRefusal } from "#shared/core/cluster/defects/refused-writes.ts";
+import type { ClusterState, ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { hasReached } from "#shared/domain/position.ts";
 import { eventText } from "../object/events.ts";
 import { findUnreplicated, hasFilters, recordSuccessor } from "./doubts.ts";

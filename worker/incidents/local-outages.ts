@@ -2,8 +2,8 @@
  * Turns the times without writes that a primary reports from an outage of the coordinator into incidents. Its agent has
  * timed them, so they replace the coordinator's estimates. Spec: ALONE-14
  */
-import type { LogEvent } from "#shared/core/cluster/events.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import { describeLocalEvent } from "../object/events.ts";
 import { addStep, beginRecord, moveStart } from "./facts.ts";
 import type { IncidentRecord } from "./record.ts";

@@ -3,7 +3,7 @@
  * any two polls. If it stops growing, clients either cannot write or have nothing to write. Only a disturbance at the
  * same time tells the two apart. Spec: INCIDENT-1
  */
-import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
+import type { ClusterState, LiveHost } from "#shared/core/cluster/state/state.ts";
 import { positionNumber } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { IncidentCause } from "./record.ts";

@@ -1,5 +1,5 @@
 /** The stored form of an incident. `report.ts` turns it into text. */
-import type { FailoverCause } from "#shared/core/cluster/events.ts";
+import type { FailoverCause } from "#shared/core/cluster/state/events.ts";
 import type { CutCount } from "#shared/domain/kept-sessions.ts";
 import type { UnloggedTables } from "#shared/domain/messages.ts";
 import type { EngineName, LogAmount, Lsn } from "#shared/domain/position.ts";

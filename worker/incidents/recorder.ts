@@ -6,9 +6,9 @@
  * replica was, and they expire sooner.
  */
 import { findConflict } from "#shared/core/cluster/operations/conflicts.ts";
-import { hasReported, lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
-import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
-import { isRestoring } from "#shared/core/cluster/voucher.ts";
+import { hasReported, lastMemberPollAt } from "#shared/core/cluster/members/datasources.ts";
+import type { ClusterState, ClusterStep } from "#shared/core/cluster/state/state.ts";
+import { isRestoring } from "#shared/core/cluster/state/voucher.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { updateDoubts, recordLateWrites, recordNewLoss } from "./doubts.ts";
 import {

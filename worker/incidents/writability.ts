@@ -9,8 +9,8 @@
  */
 import { isSameStart } from "#shared/core/cluster/identity/duplicate-agents.ts";
 import { isHolding } from "#shared/core/cluster/operations/switchover.ts";
-import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
-import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
+import { writeRefusal } from "#shared/core/cluster/defects/refused-writes.ts";
+import type { ClusterState, LiveHost } from "#shared/core/cluster/state/state.ts";
 import { isMemberStream } from "#shared/domain/host-replacement.ts";
 import { computeCoarsenessMs, LATE_POLL_MS, LogActivity, HANG_DETECTION_MS } from "./log-activity.ts";
 import type { IncidentCause } from "./record.ts";

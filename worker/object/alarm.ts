@@ -7,7 +7,7 @@
  * about to fire, and a poll then moves it ahead.
  */
 import { nextDeadline } from "#shared/core/cluster/step.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 
 /** While an alarm is being handled, the next one is already set this far ahead, in case the handler fails. */
 const BACKSTOP_MS = 60_000;

@@ -6,7 +6,7 @@
  * encrypted, because it can contain a new token. The stored text has two lines of JSON: the response, and what the
  * hosts must confirm. Rows from earlier versions have only the first.
  */
-import type { ConfirmationWait } from "#shared/core/cluster/confirmations.ts";
+import type { ConfirmationWait } from "#shared/core/cluster/operations/confirmations.ts";
 import { refuse, type RpcResult, type Refused } from "../rpc-result.ts";
 import type { Seal } from "../auth/mac.ts";
 import type { AppliedChange } from "./dataservice.ts";

@@ -9,12 +9,12 @@
  */
 import { DurableObject } from "cloudflare:workers";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import { isStandby } from "#shared/core/cluster/identity/installation.ts";
-import { type Measures, computeMeasures } from "#shared/core/cluster/measures.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { isStandby } from "#shared/core/cluster/coordinators/installation.ts";
+import { type Measures, computeMeasures } from "#shared/core/cluster/views/measures.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import { acceptedCommands } from "#shared/core/cluster/accepted-commands.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import type { ListedJobKind, ListedJobRequest } from "#shared/domain/jobs.ts";
 import type { Poll } from "#shared/domain/messages.ts";
@@ -91,8 +91,8 @@ import {
   signReply,
 } from "./hosts.ts";
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
-import { describeStandby } from "#shared/core/cluster/identity/standby.ts";
-import { evaluateProduction } from "#shared/core/cluster/production.ts";
+import { describeStandby } from "#shared/core/cluster/coordinators/standby.ts";
+import { evaluateProduction } from "#shared/core/cluster/views/production.ts";
 import type { ProductionItem } from "#shared/domain/production.ts";
 import { coordinatorBackupWarnings, readSurroundings } from "./production.ts";
 import type { Deletion } from "./registry.ts";
@@ -101,18 +101,18 @@ import { attempt } from "./attempt.ts";
 import { Store } from "./store.ts";
 import { type StoredEvent, withoutOrigin } from "./events.ts";
 import { AgentVersions } from "./versions.ts";
-import { archiveSummary } from "#shared/core/cluster/archive.ts";
+import { archiveSummary } from "#shared/core/cluster/jobs/archive.ts";
 import { listJobs } from "#shared/core/cluster/jobs/records.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import { configView } from "#shared/core/cluster/config/view.ts";
 import type { Config } from "#shared/protocol/config.ts";
-import { isOperationRunning } from "#shared/core/cluster/confirmations.ts";
+import { isOperationRunning } from "#shared/core/cluster/operations/confirmations.ts";
 import { differencesView } from "#shared/core/cluster/problems/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import type { Rotation, RotationRequest } from "#shared/protocol/rotation.ts";
 import { Rotations } from "./rotation.ts";
 import { onlyWatchedRefusal } from "#shared/core/cluster/watch/gate.ts";
-import { isWatched } from "#shared/core/cluster/watch/observed.ts";
+import { isWatched } from "#shared/core/cluster/members/watched.ts";
 import { describeResolution, listIncidents, reportIncident } from "../incidents/report.ts";
 import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
 

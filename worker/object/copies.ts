@@ -1,13 +1,13 @@
 /** Exports and imports copies of a dataservice's storage, for a standby coordinator, a move or a backup. */
-import { isDeciding, isStandby } from "#shared/core/cluster/identity/installation.ts";
+import { isDeciding, isStandby } from "#shared/core/cluster/coordinators/installation.ts";
 import {
   toStandbyCopy,
   mayCopy,
   markOperatorChange,
   describeStandby,
   describeStanding,
-} from "#shared/core/cluster/identity/standby.ts";
-import type { DurableState } from "#shared/core/cluster/state.ts";
+} from "#shared/core/cluster/coordinators/standby.ts";
+import type { DurableState } from "#shared/core/cluster/state/state.ts";
 import type { Copy, OwnChanges, Pairing, Side } from "#shared/protocol/copies.ts";
 import { type RpcResult, refuse, type Refused } from "../rpc-result.ts";
 import type { Macs } from "../auth/mac.ts";

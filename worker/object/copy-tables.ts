@@ -1,5 +1,5 @@
 /** Reads the tables of a dataservice into a `Copy`, in full or incrementally, and writes a `Copy` into them. */
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import type { Copy } from "#shared/protocol/copies.ts";
 import { migrate, MIGRATIONS } from "./migrations.ts";
 

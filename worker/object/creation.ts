@@ -1,5 +1,5 @@
 /** Validates a new dataservice and builds its first state, and validates later changes of its settings. */
-import { DEFAULT_SYNC_POLICY, bootstrapState, type DurableState } from "#shared/core/cluster/state.ts";
+import { DEFAULT_SYNC_POLICY, bootstrapState, type DurableState } from "#shared/core/cluster/state/state.ts";
 import {
   checkSettings,
   DEFAULT_SETTINGS,
@@ -9,7 +9,7 @@ import {
 } from "#shared/domain/settings.ts";
 import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import type { Create, Created, SettingsChange } from "#shared/protocol/api.ts";
-import { settingsAfter } from "#shared/core/cluster/settings.ts";
+import { settingsAfter } from "#shared/core/cluster/requests/settings.ts";
 import { refuse, type Refused } from "../rpc-result.ts";
 import { toSyncPolicy } from "./operations.ts";
 

@@ -11,11 +11,11 @@ import {
   confirmationTimeoutMs,
   unconfirmedHosts,
   type ConfirmationWait,
-} from "#shared/core/cluster/confirmations.ts";
-import { refuseSuperseded } from "#shared/core/cluster/identity/installation.ts";
+} from "#shared/core/cluster/operations/confirmations.ts";
+import { refuseSuperseded } from "#shared/core/cluster/coordinators/installation.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterState, ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
 import type { RpcResult, Refused } from "../rpc-result.ts";

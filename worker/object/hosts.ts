@@ -4,7 +4,7 @@
  */
 import { randomBytes } from "node:crypto";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
+import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state/state.ts";
 import { isBarred } from "#shared/core/cluster/identity/barred-hosts.ts";
 import { isFromReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
 import type { TokenLine } from "#shared/protocol/api.ts";
@@ -18,7 +18,7 @@ import { newToken } from "../auth/token.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
 import { type Keyring, getActiveSeed } from "../auth/keyring.ts";
-import { asIfManaged, isWatched, observedPrimary } from "#shared/core/cluster/watch/observed.ts";
+import { asIfManaged, isWatched, observedPrimary } from "#shared/core/cluster/members/watched.ts";
 
 export function listHosts({ identities, members }: DurableState): Hosts {
   return {

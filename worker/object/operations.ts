@@ -5,9 +5,9 @@ import {
   type SyncPolicy,
   type ClusterState,
   type OperationRecord,
-} from "#shared/core/cluster/state.ts";
+} from "#shared/core/cluster/state/state.ts";
 import type { DurabilityChange, OperatorCommand, OperationStatus, Status } from "#shared/protocol/api.ts";
-import { copyView } from "#shared/core/cluster/operation-view.ts";
+import { copyView } from "#shared/core/cluster/views/operation.ts";
 import { getPreparingStage } from "#shared/core/cluster/operations/long-transactions.ts";
 import { renderTranscript } from "#shared/protocol/transcript.ts";
 import { type FailedRecovery, isRecovered } from "#shared/core/cluster/problems/member.ts";
@@ -15,7 +15,7 @@ import { refuse, type Refused } from "../rpc-result.ts";
 import type { Store } from "./store.ts";
 import { findCommandRow } from "#shared/domain/commands.ts";
 import { computeDefaultPolicy } from "#shared/core/cluster/durability/default.ts";
-import { unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
+import { unconfirmedHosts } from "#shared/core/cluster/operations/confirmations.ts";
 
 export function toOperatorRequest(command: OperatorCommand): OperatorRequest {
   const { command: kind, force: _, ...fields } = { force: false, ...command };

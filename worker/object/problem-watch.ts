@@ -2,8 +2,8 @@
  * Recomputes the problems of a dataservice, stores which of them are raised (announced by a `problem-raised` event),
  * and writes those events.
  */
-import { lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
-import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problem-list.ts";
+import { lastMemberPollAt } from "#shared/core/cluster/members/datasources.ts";
+import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problems/problem-list.ts";
 import {
   isSilenceRaised,
   type RaisedProblems,
@@ -11,9 +11,9 @@ import {
   reviewProblems,
 } from "#shared/core/cluster/problems/raised.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
-import { recentMs } from "#shared/core/cluster/replication.ts";
+import { recentMs } from "#shared/core/cluster/members/replication.ts";
 import type { ClockReading } from "#shared/core/cluster/shell.ts";
-import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterState, ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { findAttachedIncident } from "../incidents/attached.ts";
 import { formatSpan } from "../incidents/loss-text.ts";
 import type { IncidentRecorder } from "../incidents/recorder.ts";

@@ -1,5 +1,5 @@
 /** Collects what `validate` needs from the tables that are outside of the state machine. */
-import type { ProductionContext } from "#shared/core/cluster/production.ts";
+import type { ProductionContext } from "#shared/core/cluster/views/production.ts";
 import { type Problem, buildProblem } from "#shared/domain/problems/declare.ts";
 import { BACKUP_WARNINGS } from "#shared/domain/problems/disasters.ts";
 import { mayBeTeams } from "#shared/domain/teams.ts";

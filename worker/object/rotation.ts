@@ -13,10 +13,10 @@
  *
  * A rotation that is requested after `begun` runs after this one, and generates secrets of its own. Spec: TOKEN-7
  */
-import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
+import { isDeciding } from "#shared/core/cluster/coordinators/installation.ts";
 import { promisedUntil } from "#shared/core/cluster/lease/promises.ts";
-import { silentSince } from "#shared/core/cluster/silence.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { silentSince } from "#shared/core/cluster/state/silence.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { type PasswordOrder, ROTATION_STAGES, type SecretsOrder } from "#shared/domain/secrets.ts";
 import { isPairActive } from "#shared/domain/standby.ts";

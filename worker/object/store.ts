@@ -2,9 +2,9 @@
  * The storage of a dataservice's Durable Object, as rows of its SQLite database. It makes no decisions. Methods that
  * write must be called inside the transaction of their event.
  */
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import { NONE_RAISED, type RaisedProblems } from "#shared/core/cluster/problems/raised.ts";
-import type { ClusterStep, DurableState, LeaseRecord, OperationRecord } from "#shared/core/cluster/state.ts";
+import type { ClusterStep, DurableState, LeaseRecord, OperationRecord } from "#shared/core/cluster/state/state.ts";
 import type { Reign } from "#shared/domain/reign.ts";
 import type { Silence } from "#shared/domain/tolerance.ts";
 import { TokenTable } from "../auth/token-table.ts";

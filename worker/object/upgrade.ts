@@ -12,12 +12,12 @@ import {
   type Phase,
   type Plan,
   type Restoration,
-} from "#shared/core/cluster/state.ts";
+} from "#shared/core/cluster/state/state.ts";
 import { NO_FAILOVERS } from "#shared/domain/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { SETTINGS } from "#shared/domain/settings.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { settingsAfter } from "#shared/core/cluster/settings.ts";
+import { settingsAfter } from "#shared/core/cluster/requests/settings.ts";
 
 /** The state as it is stored: reigns have rows of their own. */
 export type StoredState = Omit<DurableState, "reigns">;

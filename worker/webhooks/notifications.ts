@@ -9,7 +9,7 @@
  * message is repeated. Spec: PROBLEM-4
  */
 import { listCodes, meaningOf } from "#shared/domain/problems/meanings.ts";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import { OUTAGE, type ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import { isSetByOperator, type StateReason } from "#shared/domain/datasource.ts";
 import { withFullStop, type Severity } from "#shared/domain/problems/declare.ts";

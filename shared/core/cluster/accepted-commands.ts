@@ -1,7 +1,7 @@
 /** Finds out which commands would work now. The status page offers only these, so it needs no copy of the rules. */
-import type { LogEvent } from "./events.ts";
-import { listSites } from "./sites.ts";
-import type { ClusterState, OperatorRequest } from "./state.ts";
+import type { LogEvent } from "./state/events.ts";
+import { listSites } from "./members/sites.ts";
+import type { ClusterState, OperatorRequest } from "./state/state.ts";
 import { step } from "./step.ts";
 
 const POLICIES = ["automatic", "manual", "maintenance"] as const;

@@ -4,8 +4,8 @@
  */
 import { isSetByOperator } from "../../domain/datasource.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
-import type { ClusterState, DurableState, ReplyBody } from "./state.ts";
-import { isWatched } from "./watch/observed.ts";
+import type { ClusterState, DurableState, ReplyBody } from "./state/state.ts";
+import { isWatched } from "./members/watched.ts";
 
 /** Throws when `after` may not follow `before`. Spec: ID-11 */
 export function assertClusterInvariants(before: ClusterState, after: ClusterState): void {

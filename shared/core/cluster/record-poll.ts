@@ -2,31 +2,31 @@
 import type { Poll } from "../../domain/messages.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import { isReadmitted, isRebuilding } from "./identity/admission.ts";
-import { isNoMemberReporting, lastMemberPollAt } from "./datasources.ts";
+import { isNoMemberReporting, lastMemberPollAt } from "./members/datasources.ts";
 import { isSameStart, newestReturnedNonce } from "./identity/duplicate-agents.ts";
-import { isDeciding } from "./identity/installation.ts";
+import { isDeciding } from "./coordinators/installation.ts";
 import { recordFurthestPosition } from "./identity/lost-log.ts";
 import { markAsNewcomer, recordKnownNewcomers, removeFromElectorate } from "./lease/electorate.ts";
 import { restartExpiryWait, hasNoExpiry, estimateSentAt, updateWitness } from "./lease/lease.ts";
 import { findConfirmedRoute } from "./failover/old-routes.ts";
 import { findTrustedRelease } from "./lease/relocated-agents.ts";
 import { recordRepairs, trackUnresponsiveTime } from "./durability/observed.ts";
-import { retryWithSpace } from "./disk-space.ts";
+import { retryWithSpace } from "./members/disk-space.ts";
 import { emitRefusedLogin } from "./problems/server.ts";
 import { checkVoucher } from "./failover/restored-coordinator.ts";
 import { findEarlierPromiseEnd } from "./lease/promises.ts";
 import { unbarHost } from "./identity/barred-hosts.ts";
 import { isFreshCopy, recordLegacy } from "./identity/replaced-hosts.ts";
-import { isVoucherAhead } from "./voucher.ts";
+import { isVoucherAhead } from "./state/voucher.ts";
 import { findLastLogGrowth } from "./failover/inquiry.ts";
 import { recordJournal, recordLocalDecisions } from "./failover/local-reigns.ts";
-import { emit, identity, setIdentity, type StepContext } from "./context.ts";
+import { emit, identity, setIdentity, type StepContext } from "./state/context.ts";
 import { recordJobReports } from "./jobs/jobs.ts";
-import { recordProfile } from "./profiles.ts";
+import { recordProfile } from "./members/profiles.ts";
 import { recordLateLoss } from "./operations/lost-writes.ts";
 import { recordIncompleteLog } from "./failover/incomplete-log.ts";
 import { trackDowntime } from "./failover/more-log.ts";
-import { isWatched } from "./watch/observed.ts";
+import { isWatched } from "./members/watched.ts";
 
 /** Stores the poll as its host's newest report, and updates what is derived from that host's reports. */
 export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {

@@ -3,7 +3,7 @@
  * only then take effect and are answered. The shell has no clock or storage of its own, so both the Durable Object and
  * the simulator can run it.
  */
-import { type ClusterEvent, type ClusterState, type ClusterStep, newLiveState } from "./state.ts";
+import { type ClusterEvent, type ClusterState, type ClusterStep, newLiveState } from "./state/state.ts";
 
 export interface ClockReading {
   /** Monotonic milliseconds: the sum of all forward steps of the wall clock. */

@@ -11,8 +11,8 @@ import type { Poll } from "../../domain/messages.ts";
 import { duplicateAgentRefusal, refusePoll } from "./identity/admission.ts";
 import { handleRequest } from "./requests/commands.ts";
 import { switchBeforeStop } from "./requests/host-order.ts";
-import { changeHosts } from "./hosts.ts";
-import { isSilent, observeDatasources } from "./datasources.ts";
+import { changeHosts } from "./requests/hosts.ts";
+import { isSilent, observeDatasources } from "./members/datasources.ts";
 import { duplicateEvidence, stalePollEvidence, quarantine } from "./identity/duplicate-agents.ts";
 import {
   confirmTakeover,
@@ -22,15 +22,15 @@ import {
   supersedeIfHigher,
   checkLocation,
   refuseSuperseded,
-} from "./identity/installation.ts";
+} from "./coordinators/installation.ts";
 import {
   deferToStandby,
   recordPairNews,
   recordStandbyPoll,
   markOperatorChange,
   reportMissingStandby,
-} from "./identity/standby.ts";
-import { failoverTimesAfter } from "./failover-times.ts";
+} from "./coordinators/standby.ts";
+import { failoverTimesAfter } from "./failover/times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
 import { announceRestart } from "./lease/agent-restart.ts";
 import { assertClusterInvariants, assertReplyInvariants } from "./invariants.ts";
@@ -39,21 +39,21 @@ import { replyTo } from "./reply/reply.ts";
 import { mustPostponeLocalEpoch } from "./failover/local-reigns.ts";
 import { restoreFromMembers } from "./failover/restored-coordinator.ts";
 import { recordRefusedPoll } from "./identity/refused-polls.ts";
-import { isRestoring, isVoucherAhead, buildVoucher } from "./voucher.ts";
-import type { DuplicateEvidence } from "./events.ts";
-import { changeSettings } from "./settings.ts";
-import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
+import { isRestoring, isVoucherAhead, buildVoucher } from "./state/voucher.ts";
+import type { DuplicateEvidence } from "./state/events.ts";
+import { changeSettings } from "./requests/settings.ts";
+import type { ClusterEvent, ClusterState, ClusterStep } from "./state/state.ts";
 import { advanceSuccession } from "./failover/phases.ts";
-import { newContext, type StepContext } from "./context.ts";
+import { newContext, type StepContext } from "./state/context.ts";
 import { advanceJobs, requestJob } from "./jobs/jobs.ts";
-import { advanceConfirmations, startWaitingForRequest } from "./confirmations.ts";
+import { advanceConfirmations, startWaitingForRequest } from "./operations/confirmations.ts";
 import { abandonConfig, advanceConfig } from "./config/rollout.ts";
 import { advanceFailoverMoves } from "./operations/moving-sessions.ts";
 import { advanceWatch } from "./watch/adoption.ts";
 import { refuseWhileWatched } from "./watch/gate.ts";
 import { recordPoll } from "./record-poll.ts";
-import type { ClusterResponse } from "./responses.ts";
-import type { RequestRefusal } from "./state.ts";
+import type { ClusterResponse } from "./state/responses.ts";
+import type { RequestRefusal } from "./state/state.ts";
 import { hideOtherVersion } from "./upgrade/state.ts";
 import { abandonUpgrade, advanceUpgrade, commitUpgrade, openUpgraded } from "./upgrade/steps.ts";
 import { adoptSystem, findVouchedSystem, forgetOldSystem } from "./identity/system.ts";

@@ -3,10 +3,10 @@
  * that is not the primary reports nonsense, which must show nowhere.
  * Spec: WINDOW-1, WINDOW-2, WINDOW-3
  */
-import { archiveGap, archiveSummary } from "#shared/core/cluster/archive.ts";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { archiveGap, archiveSummary } from "#shared/core/cluster/jobs/archive.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { getBackups, SCHEDULE } from "#shared/core/cluster/jobs/records.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";

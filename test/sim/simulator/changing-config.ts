@@ -1,5 +1,5 @@
 /** Worlds in which an operator changes the servers' configuration, and something fails at one step of each change. */
-import type { DurableState } from "#shared/core/cluster/state.ts";
+import type { DurableState } from "#shared/core/cluster/state/state.ts";
 import type { ConfigChange } from "#shared/domain/config-change.ts";
 import type { ConfigEdit } from "#shared/domain/config-rules.ts";
 import { isSameVersion, NO_CONFIG } from "#shared/domain/server-config.ts";

@@ -3,9 +3,9 @@
  * state machines report.
  */
 import { leaseRemainingMs } from "#shared/core/member/lease.ts";
-import type { ClusterStep, DurableState, LeaseRecord, ReplyBody } from "#shared/core/cluster/state.ts";
+import type { ClusterStep, DurableState, LeaseRecord, ReplyBody } from "#shared/core/cluster/state/state.ts";
 import type { MemberStep, Task } from "#shared/core/member/state.ts";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import { type Durability, isSetByOperator } from "#shared/domain/datasource.ts";
 import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
 import { hasReached, isAtPageBoundary, lsnDistance, type Position } from "#shared/domain/position.ts";

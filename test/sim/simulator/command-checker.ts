@@ -5,7 +5,7 @@
  * received was observed after that.
  * Spec: COMMAND-1
  */
-import type { ClusterEvent, ClusterState, ClusterStep, DurableState } from "#shared/core/cluster/state.ts";
+import type { ClusterEvent, ClusterState, ClusterStep, DurableState } from "#shared/core/cluster/state/state.ts";
 import { OPERATOR_CHANGES, OPERATOR_COMMANDS, type Postcondition, type ShownLoss } from "#shared/domain/commands.ts";
 import type { ServerReport } from "#shared/domain/messages.ts";
 import type { Host } from "./host.ts";

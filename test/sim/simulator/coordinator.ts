@@ -16,7 +16,7 @@ import {
   type OperatorRequest,
   type RequestRefusal,
   type ReplyBody,
-} from "#shared/core/cluster/state.ts";
+} from "#shared/core/cluster/state/state.ts";
 import {
   Clock,
   type ClusterRequest,
@@ -26,7 +26,7 @@ import {
 } from "#shared/core/cluster/shell.ts";
 import type { JobRequest } from "#shared/domain/jobs.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import { toStandbyCopy, mayCopy } from "#shared/core/cluster/identity/standby.ts";
+import { toStandbyCopy, mayCopy } from "#shared/core/cluster/coordinators/standby.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { StandbyPair, PairStatus } from "#shared/domain/standby.ts";

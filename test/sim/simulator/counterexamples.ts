@@ -3,9 +3,9 @@
  * coincidences than random faults bring about. `test/tools/mutants/counterexamples.ts` takes back the fix of each, and
  * the checkers then report the violation.
  */
-import { isDeciding, unconfirmedMembers } from "#shared/core/cluster/identity/installation.ts";
+import { isDeciding, unconfirmedMembers } from "#shared/core/cluster/coordinators/installation.ts";
 import { hasNoExpiry } from "#shared/core/cluster/lease/lease.ts";
-import { isRestoring } from "#shared/core/cluster/voucher.ts";
+import { isRestoring } from "#shared/core/cluster/state/voucher.ts";
 import type { Coordinator } from "./coordinator.ts";
 import { QUIET } from "./copied-coordinators.ts";
 import { READ_WORLDS } from "./reads.ts";

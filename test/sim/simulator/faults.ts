@@ -2,7 +2,7 @@
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
-import type { SyncPolicy } from "#shared/core/cluster/state.ts";
+import type { SyncPolicy } from "#shared/core/cluster/state/state.ts";
 import { DEFAULT_POLICY, weatherOf, type FaultKind, type Scenario } from "./scenario.ts";
 import { hasReached } from "#shared/domain/position.ts";
 import type { Checkers } from "./checkers.ts";

@@ -2,8 +2,8 @@
  * Faults of the recommended pair, and the check that the coordinator's words about them come true: whom `why` expects
  * to take over, and for how long `ls` says that it waits. Spec: STATE-7, PROBLEM-7
  */
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { computeOutlook } from "#shared/core/cluster/outlook.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { computeOutlook } from "#shared/core/cluster/problems/outlook.ts";
 import { successionProblem } from "#shared/core/cluster/problems/succession.ts";
 import { buildLastingState } from "./request-rates.ts";
 import type { Scenario } from "./scenario.ts";

@@ -2,11 +2,11 @@
  * Checks what ONLINE promises about a replica's data. An ONLINE replica has received what the primary had some time
  * ago, and its data is no older than reported.
  */
-import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
+import { isDeciding } from "#shared/core/cluster/coordinators/installation.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { dataAgeMs } from "#shared/core/cluster/replication.ts";
-import { isReporting, activePrimary } from "#shared/core/cluster/datasources.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { dataAgeMs } from "#shared/core/cluster/members/replication.ts";
+import { isReporting, activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { Host } from "./host.ts";

@@ -1,6 +1,6 @@
 /** A host's jobs, as far as the coordinator concerns them. Each runs while the newest reply orders it. Spec: JOB-1 */
-import type { DurableState, ReplyBody } from "#shared/core/cluster/state.ts";
-import { isRestoring } from "#shared/core/cluster/voucher.ts";
+import type { DurableState, ReplyBody } from "#shared/core/cluster/state/state.ts";
+import { isRestoring } from "#shared/core/cluster/state/voucher.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import { JOB_KINDS, type JobKind, type JobOrders, type JobRun, type JobRuns, newJobRun } from "#shared/domain/jobs.ts";
 import type { Random } from "./random.ts";

@@ -4,9 +4,9 @@
  */
 import { isSetByOperator } from "#shared/domain/datasource.ts";
 import { listAncestry, lastOpenedEpoch } from "#shared/domain/reign.ts";
-import type { AbortCode } from "#shared/core/cluster/events.ts";
-import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
-import type { DurableState, MemberRecord, PhaseOf } from "#shared/core/cluster/state.ts";
+import type { AbortCode } from "#shared/core/cluster/state/events.ts";
+import { isDeciding } from "#shared/core/cluster/coordinators/installation.ts";
+import type { DurableState, MemberRecord, PhaseOf } from "#shared/core/cluster/state/state.ts";
 import { whyConfigUnsettled } from "./changing-config.ts";
 import type { Host } from "./host.ts";
 import { whyUpgradeUnsettled } from "./upgrading.ts";

@@ -2,8 +2,8 @@
  * Checks the commits that a synchronous primary has acknowledged without a replica, as with `degrade`. Only an operator may give
  * them up. A failover that is refused for their sake must have a reason in what the coordinator has sent or heard. Spec: SYNC-15
  */
-import type { LogEvent } from "#shared/core/cluster/events.ts";
-import type { ReplyBody } from "#shared/core/cluster/state.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
+import type { ReplyBody } from "#shared/core/cluster/state/state.ts";
 import { SUSPECTED_RELEASE_MS } from "#shared/domain/continuing.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import type { FaultPorts } from "./faults.ts";

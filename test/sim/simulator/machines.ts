@@ -1,6 +1,6 @@
 /** The state machines under test. A mutant replaces one of these functions by a faulty one. */
 import { nextDeadline, step as clusterStep } from "#shared/core/cluster/step.ts";
-import type { ClusterEvent, ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterEvent, ClusterState, ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { begin, nextDeadlineMs, step as memberStep } from "#shared/core/member/step.ts";
 import type { MemberDurable, MemberEvent, MemberLive, MemberState, MemberStep } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";

@@ -1,7 +1,7 @@
 /** An operator who types every command of the table, with every argument, at any moment, and is slow to answer questions. */
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { type CommandName, type CommandRow, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
-import type { DatasourceRequest, OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { DatasourceRequest, OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import { typeAnyChange } from "./changes.ts";
 import { anyEdit } from "./changing-config.ts";
 import type { FaultPorts } from "./faults.ts";

@@ -1,7 +1,7 @@
 /** When an operator is told that a request has succeeded, and which hosts are then named as unconfirmed. */
-import { requiredConfirmation, unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
+import { requiredConfirmation, unconfirmedHosts } from "#shared/core/cluster/operations/confirmations.ts";
 import { getJobRecords } from "#shared/core/cluster/jobs/records.ts";
-import type { ClusterEvent, ClusterStep, OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { ClusterEvent, ClusterStep, OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import type { ListedJobKind } from "#shared/domain/jobs.ts";
 import type { Change, Typed } from "./postconditions.ts";
 

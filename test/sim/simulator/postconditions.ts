@@ -2,7 +2,7 @@
 import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
-import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { DurableState, OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
 import { JOB_NOUNS, type JobRecord, type ListedJobKind } from "#shared/domain/jobs.ts";

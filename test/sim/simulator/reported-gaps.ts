@@ -4,8 +4,8 @@
  * Spec: WATCH-3, WATCH-4
  */
 import { findDurabilityDoubt } from "#shared/core/cluster/durability/observed.ts";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import type { Server } from "./server.ts";
 import type { SyncReset } from "./sync-resets.ts";

@@ -2,7 +2,7 @@
  * What a seed stands for: the size of the dataservice, how bad its world is, and which kinds of faults happen. Each
  * seed leaves out some kinds, because a constant fault hides those that need a quiet moment.
  */
-import type { SyncPolicy } from "#shared/core/cluster/state.ts";
+import type { SyncPolicy } from "#shared/core/cluster/state/state.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { Durability } from "#shared/domain/datasource.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "#shared/domain/settings.ts";

@@ -1,5 +1,5 @@
 /** What sites promise, judged by the servers' own logs. Spec: SITE-1, SITE-2, SITE-3, SITE-4 */
-import type { ClusterStep, DurableState } from "#shared/core/cluster/state.ts";
+import type { ClusterStep, DurableState } from "#shared/core/cluster/state/state.ts";
 import type { Server, Write } from "./server.ts";
 
 export class SiteChecker {

@@ -1,6 +1,6 @@
 /** A standby beside the coordinator, with a line between the two that breaks like any other. Spec: STANDBY-2, STANDBY-3 */
-import { isDeciding, isStandby } from "#shared/core/cluster/identity/installation.ts";
-import { describeStandby, describeStanding } from "#shared/core/cluster/identity/standby.ts";
+import { isDeciding, isStandby } from "#shared/core/cluster/coordinators/installation.ts";
+import { describeStandby, describeStanding } from "#shared/core/cluster/coordinators/standby.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { Checkers } from "./checkers.ts";

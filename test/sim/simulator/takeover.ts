@@ -3,7 +3,7 @@
  * phase of the takeover. Then nothing changes any more, and the result is judged while the cut still lasts.
  * Spec: FENCE-9
  */
-import type { DurableState } from "#shared/core/cluster/state.ts";
+import type { DurableState } from "#shared/core/cluster/state/state.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import { seededRandom } from "./random.ts";

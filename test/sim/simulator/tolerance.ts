@@ -3,7 +3,7 @@
  * dealt with in time. Servers and clocks work as well as real ones usually do.
  * Spec: CALM-1
  */
-import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
+import { isDeciding } from "#shared/core/cluster/coordinators/installation.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { MEDIUM_SETTINGS, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import type { Coordinator } from "./coordinator.ts";

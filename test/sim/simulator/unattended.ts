@@ -1,5 +1,5 @@
 /** Worlds with `autoRebuild` and no operator. In the end every member must be ONLINE. Spec: REBUILD-1, REBUILD-3, REBUILD-8 */
-import type { DurableState } from "#shared/core/cluster/state.ts";
+import type { DurableState } from "#shared/core/cluster/state/state.ts";
 import type { Host } from "./host.ts";
 import { type Rest, restOf } from "./liveness.ts";
 import type { Scenario } from "./scenario.ts";

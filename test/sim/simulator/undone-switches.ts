@@ -1,5 +1,5 @@
 /** Checks what an undone switch says about its primary against the server itself. Spec: SWITCH-9 */
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import { HANGING_COMMIT_MS } from "#shared/core/cluster/operations/undo-switch.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import type { Server } from "./server.ts";

@@ -1,5 +1,5 @@
 /** Worlds in which an operator types `upgrade to`, and something fails at one of its steps. Spec: UPGRADE-3 */
-import type { DurableState } from "#shared/core/cluster/state.ts";
+import type { DurableState } from "#shared/core/cluster/state/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";

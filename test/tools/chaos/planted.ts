@@ -136,7 +136,7 @@ const NOBODY_RESUMES = {
 };
 
 const EVERY_SET_IS_DOUBTED = {
-  file: "shared/core/cluster/durability/missing-commits.ts",
+  file: "shared/core/cluster/failover/missing-commits.ts",
   search: "if (k > 0 && version > 0) return [];",
   replace: "if (version < 0) return [];",
 };

@@ -1,7 +1,7 @@
 /** Faults by which a command succeeds although what it declares does not hold. */
 import type { Fault } from "./fault.ts";
 
-const CONFIRMATIONS = "shared/core/cluster/confirmations.ts";
+const CONFIRMATIONS = "shared/core/cluster/operations/confirmations.ts";
 
 export const COMMAND_FAULTS: Fault[] = [
   {

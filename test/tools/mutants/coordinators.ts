@@ -1,8 +1,8 @@
 /** Planted faults in the rules by which one of several coordinators decides. */
 import type { Fault } from "./fault.ts";
 
-const INSTALLATION = "shared/core/cluster/identity/installation.ts";
-const STANDBY = "shared/core/cluster/identity/standby.ts";
+const INSTALLATION = "shared/core/cluster/coordinators/installation.ts";
+const STANDBY = "shared/core/cluster/coordinators/standby.ts";
 const INQUIRY = "shared/core/cluster/failover/inquiry.ts";
 const MEMBER = "shared/core/member/step.ts";
 
@@ -43,7 +43,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     id: "lost-request-unnoticed",
     rule: "STANDBY-5",
     what: "a standby that lacks an operator's request continues in AUTOMATIC",
-    file: "shared/core/cluster/voucher.ts",
+    file: "shared/core/cluster/state/voucher.ts",
     search: " && buildVoucher(durable).operatedWallMs === (durable.operatedWallMs ?? 0)",
     replace: "",
   },
@@ -158,7 +158,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     id: "versions-of-installations-compared",
     rule: "ONE-5",
     what: "what the old coordinator has decided since the copy is not noticed",
-    file: "shared/core/cluster/voucher.ts",
+    file: "shared/core/cluster/state/voucher.ts",
     search: "if (isFromOtherHistory(durable, voucher)) return true;",
     replace: "",
   },

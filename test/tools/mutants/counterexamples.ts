@@ -9,7 +9,7 @@ export const COUNTEREXAMPLE_FAULTS: readonly Fault[] = [
     id: "takeover-ignores-primarys-list",
     rule: "ONE-3",
     what: "a takeover does not wait for a member that only the primary still lists",
-    file: "shared/core/cluster/identity/installation.ts",
+    file: "shared/core/cluster/coordinators/installation.ts",
     search: "...electorate.members, ...primarysList]",
     replace: "...electorate.members]",
     world: "model-removed-member",

@@ -32,7 +32,7 @@ const MEMBER_WORK = "shared/core/member/context.ts";
 const ADMISSION = "shared/core/cluster/identity/admission.ts";
 const CHOOSE = "shared/core/cluster/failover/candidates.ts";
 const COLLECTING = "shared/core/cluster/failover/election.ts";
-const DATASOURCES = "shared/core/cluster/datasources.ts";
+const DATASOURCES = "shared/core/cluster/members/datasources.ts";
 const ENDING = "shared/core/cluster/failover/end-of-reign.ts";
 const FOUNDING = "shared/core/cluster/failover/bootstrap.ts";
 const FOUNDING_COMMANDS = "shared/core/cluster/requests/bootstrap-commands.ts";
@@ -1142,7 +1142,7 @@ export const FAULTS: readonly Fault[] = [
     id: "late-connector-count-trusted",
     rule: "SWITCH-13",
     what: "TCP sessions are said to bypass a connector whose report is late",
-    file: "shared/core/cluster/direct-sessions.ts",
+    file: "shared/core/cluster/members/direct-sessions.ts",
     search: "areCountsRecent ? lasting - explained : 0",
     replace: "lasting - explained",
     tests: ["test/unit/core/direct-sessions.test.ts"],
@@ -1151,7 +1151,7 @@ export const FAULTS: readonly Fault[] = [
     id: "connector-behind-nat-named",
     rule: "SWITCH-13",
     what: "the sessions of a connector behind NAT are said to bypass it",
-    file: "shared/core/cluster/direct-sessions.ts",
+    file: "shared/core/cluster/members/direct-sessions.ts",
     search: "seen >= Math.max(1, active) ? isOwn : () => true",
     replace: "isOwn",
     tests: ["test/unit/core/direct-sessions.test.ts"],
@@ -1470,7 +1470,7 @@ export const FAULTS: readonly Fault[] = [
     id: "holder-of-any-epoch",
     rule: "ID-9",
     what: "a restored coordinator extends the lease of an epoch that was succeeded",
-    file: "shared/core/cluster/voucher.ts",
+    file: "shared/core/cluster/state/voucher.ts",
     search: "return attempted >= known.epoch &&",
     replace: "return attempted > 0 &&",
   },
@@ -1496,7 +1496,7 @@ export const FAULTS: readonly Fault[] = [
     id: "recovery-in-suspicion",
     rule: "POLICY-7",
     what: "an operation begins while a primary is suspected",
-    file: "shared/core/cluster/datasources.ts",
+    file: "shared/core/cluster/members/datasources.ts",
     search: "return !phase.opened || phase.isSuspected;",
     replace: "return !phase.opened;",
   },

@@ -2,7 +2,7 @@
 import type { Fault } from "./fault.ts";
 
 const CLUSTER = "shared/core/cluster";
-const MISSING = `${CLUSTER}/durability/missing-commits.ts`;
+const MISSING = `${CLUSTER}/failover/missing-commits.ts`;
 const DEFAULT = `${CLUSTER}/durability/default.ts`;
 const MISSING_TEST = ["test/unit/core/durability/missing-commits.test.ts"];
 const DEFAULT_TEST = ["test/unit/core/durability/default.test.ts"];

@@ -3,9 +3,9 @@ import type { Fault } from "./fault.ts";
 
 const AT_WORK = "shared/core/cluster/failover/slow-candidates.ts";
 const CANDIDATES = "shared/core/cluster/failover/candidates.ts";
-const PLACEMENT = "shared/core/cluster/durability/placement.ts";
+const PLACEMENT = "shared/core/cluster/members/placement.ts";
 const RAISED = "shared/core/cluster/problems/raised.ts";
-const REACH = "shared/core/cluster/reach.ts";
+const REACH = "shared/core/cluster/members/reach.ts";
 const REPLY = "shared/core/cluster/reply/reply.ts";
 const SALVAGE = "shared/core/cluster/failover/salvage.ts";
 const STALLED = "shared/core/cluster/failover/stalled-commit.ts";
@@ -256,7 +256,7 @@ export const REACH_FAULTS: Fault[] = [
     id: "removed-not-barred",
     rule: "TOKEN-5",
     what: "a removed host is not barred",
-    file: "shared/core/cluster/hosts.ts",
+    file: "shared/core/cluster/requests/hosts.ts",
     search: "barHost(ctx, name);",
     replace: "",
     tests: OF_BARS,

@@ -184,7 +184,7 @@ export const TOLERANCE_FAULTS: readonly Fault[] = [
     id: "readers-cut-after-outage",
     rule: "READ-1",
     what: "replicas lose their readers for the coordinator's outage",
-    file: "shared/core/cluster/datasources.ts",
+    file: "shared/core/cluster/members/datasources.ts",
     search: 'state === "online" && isOutageRecent(ctx)',
     replace: "false",
     tests: UNHEARD,

@@ -1,5 +1,5 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import * as way from "#shared/net/http-target.ts";
 import { renderEvent } from "../../../cli/render/events.ts";
 import { formatLogTime, formatStatusTime } from "../../../cli/render/text.ts";

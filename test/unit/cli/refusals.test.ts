@@ -2,7 +2,7 @@ import { describe, expect, it } from "vitest";
 import { runArgs, type ConsoleContext } from "../../../cli/run.ts";
 import { operationRemedy } from "../../../cli/failure.ts";
 import { createSessionState } from "../../../cli/session.ts";
-import type { AbortCode, RecoverFailure, SwitchFailure } from "#shared/core/cluster/events.ts";
+import type { AbortCode, RecoverFailure, SwitchFailure } from "#shared/core/cluster/state/events.ts";
 
 /** A console whose coordinator is never to be asked: nothing listens on the discard port. */
 function scriptedConsole(said: { out: string; err: string }): ConsoleContext {

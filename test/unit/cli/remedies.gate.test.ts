@@ -5,13 +5,18 @@
  */
 import { afterEach, expect, test, vi } from "vitest";
 import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { newLiveState, type ClusterStep, type OperatorRequest, type PhaseOf } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import {
+  newLiveState,
+  type ClusterStep,
+  type OperatorRequest,
+  type PhaseOf,
+} from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { UNKNOWN_HEALTH, type Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";

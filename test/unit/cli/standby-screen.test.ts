@@ -1,9 +1,9 @@
 /** What `ls` and `validate` show at each of two coordinators. */
 import { expect, test } from "vitest";
-import { toStandbyCopy } from "#shared/core/cluster/identity/standby.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { newLiveState } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { toStandbyCopy } from "#shared/core/cluster/coordinators/standby.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import { newLiveState } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import { zStatus } from "#shared/protocol/api.ts";
 import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";

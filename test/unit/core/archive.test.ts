@@ -1,11 +1,11 @@
 /** Spec: WINDOW-1, WINDOW-2, WINDOW-3, WINDOW-4 */
 import { expect, test } from "vitest";
-import { archiveSummary } from "#shared/core/cluster/archive.ts";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { archiveSummary } from "#shared/core/cluster/jobs/archive.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { getBackups, findJobOrder } from "#shared/core/cluster/jobs/records.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { newLiveState } from "#shared/core/cluster/state.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import { newLiveState } from "#shared/core/cluster/state/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";

@@ -1,9 +1,9 @@
 /** Without a working primary, `ls` and `why` say what is awaited, for how long, and what decides otherwise. Spec: PROBLEM-7 */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import type { Problem } from "#shared/domain/problems/declare.ts";
 import { ask, type Cluster, passWithout, phaseOf, REPLICAS, runningCluster, setDurable } from "./builders.ts";
 import { killServer, live, liveUntil, say } from "./living.ts";

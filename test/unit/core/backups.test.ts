@@ -1,6 +1,6 @@
 /** Spec: BACKUP-1 */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { listJobs } from "#shared/core/cluster/jobs/records.ts";
 import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
 import { step } from "#shared/core/cluster/step.ts";

@@ -27,7 +27,7 @@ import {
   type Phase,
   type RecoverStep,
   type SwitchStep,
-} from "#shared/core/cluster/state.ts";
+} from "#shared/core/cluster/state/state.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 export const SYSTEM_ID = "7300000000000000001";

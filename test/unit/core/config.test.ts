@@ -1,9 +1,9 @@
 /** A change of the servers' configuration, member by member. The simulator attacks it with failures; these are its rules. */
 import { assert, describe, expect, test } from "vitest";
 import { configView } from "#shared/core/cluster/config/view.ts";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import type { OperationRecord, OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import type { OperationRecord, OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ConfigEdit } from "#shared/domain/config-rules.ts";
 import { type ConfigDocument, type ConfigOrder, type ConfigOutcome, NO_CONFIG } from "#shared/domain/server-config.ts";

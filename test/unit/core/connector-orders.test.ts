@@ -1,8 +1,8 @@
 /** What operators order for connectors, and replicas that are drained. */
 import { describe, expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import type { ClusterStep, OperatorRequest } from "#shared/core/cluster/state.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import type { ClusterStep, OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import type { ConnectorOrder, ConnectorReport, Reply, Route } from "#shared/domain/messages.ts";
 import { ask, poll, runningCluster, type Cluster } from "./builders.ts";
 import { live, liveUntil, say } from "./living.ts";

@@ -1,6 +1,6 @@
 /** What the coordinator makes of the sessions that a switch would cut. Spec: KEEP-6 */
 import { expect, test } from "vitest";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import {
   type CutForecast,
   buildForecastSamples,

@@ -1,8 +1,8 @@
 /** A coordinator that hears no member cannot know whose fault that is. Spec: STATE-6 */
 import { expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { isSilenceRaised, NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import { ROUTER, runningCluster } from "./builders.ts";
 import { live } from "./living.ts";
 

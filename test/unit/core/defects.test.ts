@@ -1,10 +1,10 @@
 /** Members with known defects: who is elected, which switch is refused, and where readers go. */
 import { describe, expect, test } from "vitest";
 import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
-import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import { profileOrder } from "#shared/core/cluster/profiles.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problems/problem-list.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import { profileOrder } from "#shared/core/cluster/members/profiles.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import { UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
 import type { IndexCollation, ServerProfile } from "#shared/domain/server-profile.ts";

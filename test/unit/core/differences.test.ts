@@ -1,8 +1,8 @@
 /** Members whose servers are not configured alike: what operators are told, which switch is refused, and who is elected. */
 import { describe, expect, test } from "vitest";
-import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
-import { profileOrder } from "#shared/core/cluster/profiles.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problems/problem-list.ts";
+import { profileOrder } from "#shared/core/cluster/members/profiles.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import type { LoginRule } from "#shared/domain/login-rules.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { ServerProfile } from "#shared/domain/server-profile.ts";

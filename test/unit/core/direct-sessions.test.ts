@@ -1,6 +1,6 @@
 /** Which sessions of the primary are said to bypass the connectors. Spec: SWITCH-13 */
 import { expect, test } from "vitest";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { type ClientGroup, describeDirectSessions, formatDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { ask, type Cluster, ROUTER, runningCluster } from "./builders.ts";
 import { endOf, listen, reasonsOf } from "./listening.ts";

@@ -1,7 +1,7 @@
 /** What follows a full disk: the next start, and the report of lost writes. Spec: FENCE-10, LOSS-1 */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, runningCluster } from "./builders.ts";
 import { endOf, listen } from "./listening.ts";

@@ -1,7 +1,7 @@
 /** What the coordinator tells a MariaDB replica that has diverged, and says of its errant transactions. Spec: RECOVER-1 */
 import { expect, test } from "vitest";
-import { buildDivergence } from "#shared/core/cluster/errant.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { buildDivergence } from "#shared/core/cluster/members/errant.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { Errant } from "#shared/domain/errant.ts";
 import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, runningCluster, setDurable } from "./builders.ts";

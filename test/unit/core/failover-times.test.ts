@@ -1,6 +1,6 @@
 /** How many failovers there were and how long their steps took, as monitoring shows it. */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import type { StepTimes } from "#shared/domain/failover-times.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, type Cluster, epochOf, runningCluster } from "./builders.ts";

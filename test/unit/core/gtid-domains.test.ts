@@ -1,6 +1,6 @@
 /** A MariaDB dataservice whose members all have a second GTID domain, and so no position. */
 import { describe, expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders.ts";
 import { killServer, live, say } from "./living.ts";

@@ -1,6 +1,6 @@
 /** When hosts check themselves, and what `validate` makes of their reports. */
 import { describe, expect, test } from "vitest";
-import { newContext, type StepContext } from "#shared/core/cluster/context.ts";
+import { newContext, type StepContext } from "#shared/core/cluster/state/context.ts";
 import {
   CHECK_EVERY_MS,
   CHECK_SETTLE_MS,
@@ -8,9 +8,9 @@ import {
   recordCheck,
   requestChecks,
 } from "#shared/core/cluster/jobs/checks.ts";
-import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problems/problem-list.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostChecks } from "#shared/domain/host-check.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import type { Poll } from "#shared/domain/messages.ts";

@@ -2,8 +2,8 @@
 import { describe, expect, test } from "vitest";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import type { ClusterStep } from "#shared/core/cluster/state.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import type { ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { ask, createdCluster, healthyPoll, runningCluster, setDurable, type Cluster } from "./builders.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "./living.ts";
 import { round, synchronous } from "./synchronous.ts";

@@ -5,8 +5,14 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { assertClusterInvariants } from "#shared/core/cluster/invariants.ts";
-import { buildVoucher } from "#shared/core/cluster/voucher.ts";
-import type { ClusterState, DurableState, LeaseRecord, OperationRecord, Plan } from "#shared/core/cluster/state.ts";
+import { buildVoucher } from "#shared/core/cluster/state/voucher.ts";
+import type {
+  ClusterState,
+  DurableState,
+  LeaseRecord,
+  OperationRecord,
+  Plan,
+} from "#shared/core/cluster/state/state.ts";
 import { assertMemberInvariants } from "#shared/core/member/invariants.ts";
 import type { MemberDurable, MemberPhase, MemberState } from "#shared/core/member/state.ts";
 import { phases } from "./tables/cluster-events.ts";

@@ -1,6 +1,6 @@
 /** What a dataservice tells, kept for a test to look at. */
-import type { LogEvent } from "#shared/core/cluster/events.ts";
-import type { ClusterStep, OperationRecord } from "#shared/core/cluster/state.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
+import type { ClusterStep, OperationRecord } from "#shared/core/cluster/state/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { Command, Route } from "#shared/domain/messages.ts";
 import { poll, ROUTER, type Cluster } from "./builders.ts";

@@ -2,7 +2,7 @@
  * A dataservice that lives: its agents poll, obey at once and report what came of it, its replicas receive what their
  * source holds, and its connector holds when it is told to. A test says what goes wrong.
  */
-import { newLiveState } from "#shared/core/cluster/state.ts";
+import { newLiveState } from "#shared/core/cluster/state/state.ts";
 import type { Command, CommandResult, MemberServerReport, Poll } from "#shared/domain/messages.ts";
 import { parseLsn, type Lsn, type Position } from "#shared/domain/position.ts";
 import { IN_RECOVERY, pass, poll, ROUTER, send, STOPPED, WRITABLE, type Cluster, type PollPatch } from "./builders.ts";

@@ -1,10 +1,10 @@
 /** A loss of writes stands until it is acknowledged, by whichever way it came about. Spec: LOSS-1 */
 import { describe, expect, test } from "vitest";
-import { newContext } from "#shared/core/cluster/context.ts";
+import { newContext } from "#shared/core/cluster/state/context.ts";
 import { recordRebuildReport } from "#shared/core/cluster/operations/lost-writes.ts";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { NO_COMMIT, ONLY_GTIDS_RESET } from "#shared/domain/loss.ts";
 import { UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";

@@ -1,10 +1,10 @@
 /** Counterexamples of the models in `test/model/`, played against the coordinator's own machine. */
 import { describe, expect, test } from "vitest";
 import { missingQuorums } from "#shared/core/cluster/durability/sync-sets.ts";
-import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
+import { isDeciding } from "#shared/core/cluster/coordinators/installation.ts";
 import { isElectable } from "#shared/core/cluster/lease/electorate.ts";
-import { newLiveState } from "#shared/core/cluster/state.ts";
-import { isRestoring } from "#shared/core/cluster/voucher.ts";
+import { newLiveState } from "#shared/core/cluster/state/state.ts";
+import { isRestoring } from "#shared/core/cluster/state/voucher.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import {

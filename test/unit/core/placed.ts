@@ -1,5 +1,5 @@
 /** A dataservice in two sites: db1 and db2 in east, the others in west. */
-import type { ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { type Cluster, ROUTER, send } from "./builders.ts";
 
 export const EAST = ["db1", "db2"];

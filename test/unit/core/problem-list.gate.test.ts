@@ -1,12 +1,12 @@
 /** What would stop or hurt a failover is in the one list: once, without flapping, and until it ends. Spec: PROBLEM-5 */
 import { describe, expect, test, vi } from "vitest";
-import { newContext } from "#shared/core/cluster/context.ts";
+import { newContext } from "#shared/core/cluster/state/context.ts";
 import { CHECK_SETTLE_MS, CHECKS, RECHECK_EVERY_MS, recordCheck } from "#shared/core/cluster/jobs/checks.ts";
-import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problem-list.ts";
+import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problems/problem-list.ts";
 import { NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import type { CheckResult, HostChecks } from "#shared/domain/host-check.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import { ask, REPLICAS, runningCluster, setDurable } from "./builders.ts";

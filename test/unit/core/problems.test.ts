@@ -2,11 +2,11 @@
 import { describe, expect, test } from "vitest";
 import type { StateReason } from "#shared/domain/datasource.ts";
 import { type MemberServerReport, UNKNOWN_HEALTH, type ServerHealth } from "#shared/domain/messages.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
-import type { AbortCode } from "#shared/core/cluster/events.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import type { AbortCode } from "#shared/core/cluster/state/events.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import {
   ask,
   createdCluster,

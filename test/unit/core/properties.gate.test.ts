@@ -1,7 +1,7 @@
 /** What holds for whatever the two machines may be handed, in any order. */
 import { isDeepStrictEqual } from "node:util";
 import { describe, expect, test } from "vitest";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import { nextDeadline, step as clusterStep } from "#shared/core/cluster/step.ts";
 import {
   newLiveState,
@@ -11,7 +11,7 @@ import {
   type DatasourceRequest,
   type OperatorRequest,
   type SyncPolicy,
-} from "#shared/core/cluster/state.ts";
+} from "#shared/core/cluster/state/state.ts";
 import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { nextDeadlineMs, step as memberStep } from "#shared/core/member/step.ts";
 import { leaseRemainingMs } from "#shared/core/member/lease.ts";

@@ -1,8 +1,8 @@
 /** Members that others cannot connect to: what operators are told, who is elected, and when a switch begins and succeeds. */
 import { describe, expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import { reachOrdersFor } from "#shared/core/cluster/reach.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import { reachOrdersFor } from "#shared/core/cluster/members/reach.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import { type ProblemReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";

@@ -1,10 +1,10 @@
 /** What operators are told of a failover that has not happened. Spec: STATE-7 */
 import { describe, expect, test } from "vitest";
 import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
-import { changeHosts } from "#shared/core/cluster/hosts.ts";
-import { newContext } from "#shared/core/cluster/context.ts";
-import { computeOutlook } from "#shared/core/cluster/outlook.ts";
-import { evaluateReadiness, type ReadinessView } from "#shared/core/cluster/readiness.ts";
+import { changeHosts } from "#shared/core/cluster/requests/hosts.ts";
+import { newContext } from "#shared/core/cluster/state/context.ts";
+import { computeOutlook } from "#shared/core/cluster/problems/outlook.ts";
+import { evaluateReadiness, type ReadinessView } from "#shared/core/cluster/views/readiness.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import {
   ask,

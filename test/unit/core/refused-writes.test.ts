@@ -1,8 +1,8 @@
 /** A primary that runs and refuses writes is an outage, and no reason for a failover. */
 import { expect, test } from "vitest";
 import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import { writeRefusal } from "#shared/core/cluster/defects/refused-writes.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { type Cluster, runningCluster } from "./builders.ts";
 import { live, say } from "./living.ts";

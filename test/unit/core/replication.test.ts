@@ -1,6 +1,6 @@
 /** Which replicas replay what the primary writes: who is slow, who is broken, and how old the data is that is read there. */
 import { describe, expect, test } from "vitest";
-import { dataAgeMs } from "#shared/core/cluster/replication.ts";
+import { dataAgeMs } from "#shared/core/cluster/members/replication.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
-import type { ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { checkSettings, expiryWaitMs, findConflicts } from "#shared/domain/settings.ts";
 import { TIMING_NAMES, findTimingName, TIMINGS, MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, nextPoll, pass, poll, runningCluster, type Cluster } from "./builders.ts";

@@ -1,6 +1,6 @@
 /** Replicas are not blamed for a primary that may have died. Spec: STATE-6 */
 import { expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { type Cluster, pass } from "./builders.ts";
 import { endStreams, round, synchronous, talk } from "./synchronous.ts";
 

@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import type { ClusterStep, SyncPolicy } from "#shared/core/cluster/state.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import type { ClusterStep, SyncPolicy } from "#shared/core/cluster/state/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import type { Settings } from "#shared/domain/settings.ts";
 import { ask, type Cluster, MEMBERS, phaseOf, poll, position, ROUTER, runningCluster, send } from "./builders.ts";
 import { listen } from "./listening.ts";

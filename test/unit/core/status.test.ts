@@ -1,6 +1,6 @@
 /** The picture of a dataservice for people and scripts. */
 import { expect, test } from "vitest";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { createdCluster, poll } from "./builders.ts";
 
 test("a member whose agent has not reported is shown with the engine of the others", () => {

@@ -1,5 +1,5 @@
 /** A dataservice in synchronous mode, whose members' servers use the sets that they are told. */
-import type { SyncPolicy } from "#shared/core/cluster/state.ts";
+import type { SyncPolicy } from "#shared/core/cluster/state/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   createdCluster,

@@ -1,7 +1,7 @@
 /** A primary that has transactions which it never logged, as after the load of a dump. Spec: CHOOSE-6 */
 import { describe, expect, test } from "vitest";
-import { computeOutlook } from "#shared/core/cluster/outlook.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { computeOutlook } from "#shared/core/cluster/problems/outlook.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders.ts";
 import { listen, reasonsOf } from "./listening.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { lastGoodJob, listJobs } from "#shared/core/cluster/jobs/records.ts";
 import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
-import { evaluateProduction } from "#shared/core/cluster/production.ts";
+import { evaluateProduction } from "#shared/core/cluster/views/production.ts";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { type JobRecord, type JobRequest, type JobRun, type ListedJobKind, newJobRun } from "#shared/domain/jobs.ts";

@@ -1,6 +1,6 @@
 /** What the coordinator makes of a member's findings in PostgreSQL's WAL archive. */
 import { expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
 import { runningCluster } from "./builders.ts";

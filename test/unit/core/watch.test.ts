@@ -1,10 +1,15 @@
 /** A watched dataservice, and its adoption. Spec: TRIAL-1, TRIAL-2, TRIAL-3, TRIAL-4, TRIAL-5 */
 import { describe, expect, test } from "vitest";
 import { assertReplyInvariants } from "#shared/core/cluster/invariants.ts";
-import { computeMeasures } from "#shared/core/cluster/measures.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { type ClusterStep, newLiveState, type OperatorRequest, type ReplyBody } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { computeMeasures } from "#shared/core/cluster/views/measures.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import {
+  type ClusterStep,
+  newLiveState,
+  type OperatorRequest,
+  type ReplyBody,
+} from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { describeWatchedLoss, type OtherManager, type WatchEvent } from "#shared/domain/watch.ts";

@@ -3,8 +3,8 @@
  * with what its clients experience. Spec: INCIDENT-1
  */
 import { describe, expect, test } from "vitest";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { IncidentRecord, Span } from "../../../worker/incidents/record.ts";
 import { IncidentRecorder } from "../../../worker/incidents/recorder.ts";

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { RequestRefusal } from "#shared/core/cluster/state.ts";
+import type { RequestRefusal } from "#shared/core/cluster/state/state.ts";
 import { ERRORS, problem, type ErrorCode } from "#shared/protocol/errors.ts";
 
 /** The compiler refuses this when the machine can refuse with a code that the table lacks. */

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { LogEvent, RecoverFailure, SwitchFailure } from "#shared/core/cluster/events.ts";
+import type { LogEvent, RecoverFailure, SwitchFailure } from "#shared/core/cluster/state/events.ts";
 import { renderTranscript, type TranscriptEvent, type TranscriptContext } from "#shared/protocol/transcript.ts";
 
 /** The compiler refuses this when a reason that transcripts word has another shape in the machine. */

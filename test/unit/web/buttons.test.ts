@@ -1,8 +1,8 @@
 /** Every button that the page offers is sent to the real core, in the states of its tables and of simulated runs. */
 import { describe, expect, it } from "vitest";
 import { acceptedCommands } from "#shared/core/cluster/accepted-commands.ts";
-import type { ClusterState, OperatorRequest } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import type { ClusterState, OperatorRequest } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { findCommandRow } from "#shared/domain/commands.ts";
 import { type Status, zOperatorCommand, zStatus } from "#shared/protocol/api.ts";

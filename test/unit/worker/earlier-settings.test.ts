@@ -1,6 +1,6 @@
 /** A script that creates a dataservice and changes its settings runs as with version 0.4.0. Spec: SETTING-1 */
 import { expect, test } from "vitest";
-import { settingsAfter } from "#shared/core/cluster/settings.ts";
+import { settingsAfter } from "#shared/core/cluster/requests/settings.ts";
 import { computeTimingChange } from "#shared/domain/timing.ts";
 import { zCreate } from "#shared/protocol/api.ts";
 import {

@@ -13,11 +13,11 @@ import {
   isSameVersion,
   NO_CONFIG,
 } from "../../../domain/server-config.ts";
-import { emit, type StepContext } from "../context.ts";
-import { activePrimary } from "../datasources.ts";
-import { findRunningCopy } from "../operations/copies.ts";
-import type { ClusterState } from "../state.ts";
-import { isRestoring } from "../voucher.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import { activePrimary } from "../members/datasources.ts";
+import { findRunningCopy } from "../members/copies.ts";
+import type { ClusterState } from "../state/state.ts";
+import { isRestoring } from "../state/voucher.ts";
 
 /** How often a member that has failed to apply the current document is told to apply it again. */
 const RETRY_EVERY_MS = 60_000;

@@ -2,12 +2,12 @@
 import type { ConfigChange } from "../../../domain/config-change.ts";
 import { listChangedSettings, applyConfigEdit, normalizeConfigName } from "../../../domain/config-rules.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { nextOp, type StepContext } from "../context.ts";
-import { isReporting, isStoppedByHost, activePrimary } from "../datasources.ts";
-import { getMemberEngine } from "../engines.ts";
+import { nextOp, type StepContext } from "../state/context.ts";
+import { isReporting, isStoppedByHost, activePrimary } from "../members/datasources.ts";
+import { getMemberEngine } from "../members/engines.ts";
 import { isUndoable } from "../operations/switchover.ts";
-import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
-import type { ClusterState, OperatorRequest } from "../state.ts";
+import { type ClusterResponse, refuseNoPrimary, refused } from "../state/responses.ts";
+import type { ClusterState, OperatorRequest } from "../state/state.ts";
 import { getConfigState, isBehindPrimary, setConfig } from "./orders.ts";
 import {
   failConfigChange,

@@ -15,13 +15,13 @@ import type { ConfigChange, ConfigStep, MemberStep } from "../../../domain/confi
 import type { MemberName } from "../../../domain/names.ts";
 import { joinWithAnd } from "../../../domain/problems/declare.ts";
 import type { ConfigOutcome } from "../../../domain/server-config.ts";
-import { beginOperation, nextOp, type StepContext } from "../context.ts";
-import { isReignChanging, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../datasources.ts";
+import { beginOperation, nextOp, type StepContext } from "../state/context.ts";
+import { isReignChanging, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../members/datasources.ts";
 import { parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { beginRestart } from "../operations/recovery.ts";
 import { yieldToOperator, isKeptOut } from "../operations/rejoin.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
-import { isWaitingForDelay } from "../replication.ts";
+import { isWaitingForDelay } from "../members/replication.ts";
 import {
   adoptFromPrimary,
   getConfigState,

@@ -2,11 +2,11 @@
 import type { ConfigChange, ConfigEvent, ConfigFailure, ConfigStep } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isSameVersion } from "../../../domain/server-config.ts";
-import type { StepContext } from "../context.ts";
-import { isReporting, isOnline, isReplicating, isStoppedByHost, activePrimary } from "../datasources.ts";
-import type { LogEvent } from "../events.ts";
+import type { StepContext } from "../state/context.ts";
+import { isReporting, isOnline, isReplicating, isStoppedByHost, activePrimary } from "../members/datasources.ts";
+import type { LogEvent } from "../state/events.ts";
 import { isUndoable, rollBack } from "../operations/switchover.ts";
-import type { ClusterState, OperationRecord } from "../state.ts";
+import type { ClusterState, OperationRecord } from "../state/state.ts";
 import { getConfigState, setConfig } from "./orders.ts";
 
 export interface ConfigFault {

@@ -9,9 +9,9 @@ import type { MemberName } from "../../../domain/names.ts";
 import { CONFIG_PROBLEMS } from "../../../domain/problems/config.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { type ConfigContent, isSameVersion } from "../../../domain/server-config.ts";
-import { isReporting, activePrimary } from "../datasources.ts";
-import { getMemberEngine } from "../engines.ts";
-import type { ClusterState } from "../state.ts";
+import { isReporting, activePrimary } from "../members/datasources.ts";
+import { getMemberEngine } from "../members/engines.ts";
+import type { ClusterState } from "../state/state.ts";
 import { getConfigState, getConfigReport } from "./orders.ts";
 import { canCancelConfig } from "./requests.ts";
 

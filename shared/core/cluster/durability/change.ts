@@ -18,11 +18,11 @@
 import type { Durability } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { hasTrait } from "../../../domain/problems/meanings.ts";
-import { getEngineFacts } from "../engines.ts";
-import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
-import { activePrimary, isReporting } from "../datasources.ts";
-import type { DurabilityFailure } from "../events.ts";
-import type { ClusterState, DurabilityChange, DurabilityStep, OpenSyncSet, SyncPolicy } from "../state.ts";
+import { getEngineFacts } from "../members/engines.ts";
+import { type ClusterResponse, refuseNoPrimary, refused } from "../state/responses.ts";
+import { activePrimary, isReporting } from "../members/datasources.ts";
+import type { DurabilityFailure } from "../state/events.ts";
+import type { ClusterState, DurabilityChange, DurabilityStep, OpenSyncSet, SyncPolicy } from "../state/state.ts";
 import {
   beginUnprotected,
   listCaughtUpMembers,
@@ -33,10 +33,10 @@ import {
   assignSyncSet,
 } from "./sync-sets.ts";
 import { advanceGaps, findDurabilityBreach } from "./observed.ts";
-import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
+import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../state/context.ts";
 import { computeDefaultPolicy, hasDefaultDurability, listCountedMembers } from "./default.ts";
 import { getAckWaitMs, isDegrading } from "./degrade.ts";
-import { possibleAcknowledgers } from "./placement.ts";
+import { possibleAcknowledgers } from "../members/placement.ts";
 
 /**
  * The timeout is long because a change includes a checkpoint, which is slow on a busy server. The agent allows its

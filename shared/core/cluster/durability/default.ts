@@ -7,10 +7,10 @@
  * decision, never by an outage. Spec: SYNC-16
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { emit, setMember, type StepContext } from "../context.ts";
-import { activePrimary, isPossibleSuccessor, streamsFrom } from "../datasources.ts";
-import { isCloseBehind } from "../replication.ts";
-import type { ClusterState, SyncPolicy } from "../state.ts";
+import { emit, setMember, type StepContext } from "../state/context.ts";
+import { activePrimary, isPossibleSuccessor, streamsFrom } from "../members/datasources.ts";
+import { isCloseBehind } from "../members/replication.ts";
+import type { ClusterState, SyncPolicy } from "../state/state.ts";
 
 type Stored = Pick<ClusterState, "durable">;
 

@@ -8,12 +8,12 @@ import { SUSPECTED_RELEASE_MS } from "../../../domain/continuing.ts";
 import { isMemberStream } from "../../../domain/host-replacement.ts";
 import type { Reply } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { emit, type StepContext } from "../context.ts";
-import { activePrimary, isRejoinPlanned, isReporting, streamsFrom } from "../datasources.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import { activePrimary, isRejoinPlanned, isReporting, streamsFrom } from "../members/datasources.ts";
 import { findIssuedNonce } from "../lease/lease.ts";
-import { hasReceivedAll, isCloseBehind } from "../replication.ts";
+import { hasReceivedAll, isCloseBehind } from "../members/replication.ts";
 import { hasDefaultDurability } from "./default.ts";
-import type { ClusterState, OpenSyncSet, SyncPause } from "../state.ts";
+import type { ClusterState, OpenSyncSet, SyncPause } from "../state/state.ts";
 
 /** A lowered sync set gets this long to release the waiting commits, before it is lowered again. */
 const RELEASE_MS = 2_000;

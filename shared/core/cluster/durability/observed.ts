@@ -9,11 +9,11 @@ import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { Reign } from "../../../domain/reign.ts";
-import { emit, identity, setIdentity, type StepContext } from "../context.ts";
-import { isReporting, activePrimary } from "../datasources.ts";
-import type { ClusterState, DurableState, LiveHost, PhaseOf, SyncGap } from "../state.ts";
-import { findOwnEpoch } from "../voucher.ts";
-import { membersLackingUnlogged } from "../unlogged.ts";
+import { emit, identity, setIdentity, type StepContext } from "../state/context.ts";
+import { isReporting, activePrimary } from "../members/datasources.ts";
+import type { ClusterState, DurableState, LiveHost, PhaseOf, SyncGap } from "../state/state.ts";
+import { findOwnEpoch } from "../state/voucher.ts";
+import { membersLackingUnlogged } from "../members/unlogged.ts";
 import { listCaughtUpMembers } from "./sync-sets.ts";
 
 /**

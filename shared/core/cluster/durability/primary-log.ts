@@ -5,10 +5,10 @@
 import { isInRecovery, type MemberServerReport, type Padding } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions, coversPosition, lsnDistance, type Position } from "../../../domain/position.ts";
-import { lastReadReport } from "../datasources.ts";
+import { lastReadReport } from "../members/datasources.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { findLogProblem } from "../identity/lost-log.ts";
-import type { ClusterState, DurableState } from "../state.ts";
+import type { ClusterState, DurableState } from "../state/state.ts";
 
 export interface EpochOwner {
   epoch: number;

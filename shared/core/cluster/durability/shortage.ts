@@ -2,9 +2,9 @@
  * Emits the event `sync-degraded`, which says that fewer replicas can acknowledge commits than the operator has asked
  * for.
  */
-import { emitOnce, type StepContext } from "../context.ts";
+import { emitOnce, type StepContext } from "../state/context.ts";
 import { areCommitsLocal } from "./default.ts";
-import type { PhaseOf } from "../state.ts";
+import type { PhaseOf } from "../state/state.ts";
 
 const EVENT_KEY_PREFIX = '{"kind":"sync-degraded"';
 

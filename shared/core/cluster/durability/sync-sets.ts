@@ -22,18 +22,18 @@ import { MIN_ACK_WAIT_MS, type SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
 import { buildStreamName } from "../../../domain/host-replacement.ts";
-import { isReporting, isOnline, isPossibleSuccessor, activePrimary, streamsFrom } from "../datasources.ts";
+import { isReporting, isOnline, isPossibleSuccessor, activePrimary, streamsFrom } from "../members/datasources.ts";
 import { isElectable, hasElectoratePolledSince } from "../lease/electorate.ts";
 import { acknowledgerId, parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { restartsUntil } from "../lease/agent-restart.ts";
 import { hasNoExpiry, haveProofsEnded } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
-import { isReplicationStalled } from "../replication.ts";
-import { silentSince } from "../silence.ts";
-import { findOwnEpoch } from "../voucher.ts";
-import type { AssignedSet, ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
-import { membersLackingUnlogged } from "../unlogged.ts";
-import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
+import { isReplicationStalled } from "../members/replication.ts";
+import { silentSince } from "../state/silence.ts";
+import { findOwnEpoch } from "../state/voucher.ts";
+import type { AssignedSet, ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state/state.ts";
+import { membersLackingUnlogged } from "../members/unlogged.ts";
+import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../state/context.ts";
 import {
   isOnlyTimedOut,
   isPaused,
@@ -45,8 +45,8 @@ import {
 import { type EpochOwner, holdsLogOf, isLogTrusted } from "./primary-log.ts";
 import { followMembers } from "./default.ts";
 import { reportShortage } from "./shortage.ts";
-import { possibleAcknowledgers, clearSiteLostIfBack, filterBySyncSite } from "./placement.ts";
-import { mayWin } from "../sites.ts";
+import { possibleAcknowledgers, clearSiteLostIfBack, filterBySyncSite } from "../members/placement.ts";
+import { mayWin } from "../members/sites.ts";
 
 type Reigning = PhaseOf<"reigning">;
 type DesiredSet = Pick<SyncSet, "k" | "members">;

@@ -1,8 +1,8 @@
 /** Refuses commands that would leave too few replicas to acknowledge synchronous commits. */
 import type { MemberName } from "../../../domain/names.ts";
-import { activePrimary, streamsFrom } from "../datasources.ts";
-import { type ClusterResponse, refused } from "../responses.ts";
-import type { ClusterState } from "../state.ts";
+import { activePrimary, streamsFrom } from "../members/datasources.ts";
+import { type ClusterResponse, refused } from "../state/responses.ts";
+import type { ClusterState } from "../state/state.ts";
 import { computeDefaultPolicy, hasDefaultDurability, listCountedMembers } from "./default.ts";
 import { eligibleAcknowledgers } from "./sync-sets.ts";
 

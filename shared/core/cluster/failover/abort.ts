@@ -1,9 +1,9 @@
 /** A failover that cannot finish leaves the dataservice without a primary and says why. It never ends in a half state. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import type { AbortCode } from "../events.ts";
-import type { PhaseOf } from "../state.ts";
-import { type StepContext, emit, endOperation, endPlan, member, setPhase, setState } from "../context.ts";
+import type { AbortCode } from "../state/events.ts";
+import type { PhaseOf } from "../state/state.ts";
+import { type StepContext, emit, endOperation, endPlan, member, setPhase, setState } from "../state/context.ts";
 
 /** Gives the election up, and moves to the phase `vacant` with the reason. Spec: STATE-5 */
 export function abortElection(

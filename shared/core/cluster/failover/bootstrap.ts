@@ -8,10 +8,10 @@ import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
 import type { BootstrapFacts } from "../../../domain/problems/dataservice.ts";
-import { getEngineFacts } from "../engines.ts";
-import type { BootstrapBlocker } from "../events.ts";
-import { findOwnDurability, waitsForNobody } from "../own-durability.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import { getEngineFacts } from "../members/engines.ts";
+import type { BootstrapBlocker } from "../state/events.ts";
+import { findOwnDurability, waitsForNobody } from "../members/own-durability.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 
 export type BootstrapStatus =
   | { kind: "waiting"; missing: MemberName[] }

@@ -4,10 +4,10 @@
  * failover. It can use wall time, because no guarantee depends on it. Spec: CHOOSE-7
  */
 import type { MemberName } from "../../../domain/names.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
-import type { StepContext } from "../context.ts";
-import { isStoppedByHost } from "../datasources.ts";
-import type { FailoverCause } from "../events.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
+import type { StepContext } from "../state/context.ts";
+import { isStoppedByHost } from "../members/datasources.ts";
+import type { FailoverCause } from "../state/events.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import { isOldPrimaryAwaited } from "./outage.ts";
 

@@ -17,20 +17,20 @@ import {
   getLogUnit,
 } from "../../../domain/position.ts";
 import { lastOpenedEpoch, listUnopenedEpochs } from "../../../domain/reign.ts";
-import type { Ineligible } from "../events.ts";
-import { comparablePosition, isReporting, isOnLineage, isStoppedByHost } from "../datasources.ts";
+import type { Ineligible } from "../state/events.ts";
+import { comparablePosition, isReporting, isOnLineage, isStoppedByHost } from "../members/datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { parseNonceCounter, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { findLogProblem } from "../identity/lost-log.ts";
-import { hasSeenNewerNumbers, findOwnEpoch } from "../voucher.ts";
+import { hasSeenNewerNumbers, findOwnEpoch } from "../state/voucher.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
-import { isCutOffToo, isMemberUnreachable } from "../reach.ts";
-import { lastPollAt } from "../silence.ts";
-import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
-import { findMissingCommits, type MissingCommits } from "../durability/missing-commits.ts";
+import { isCutOffToo, isMemberUnreachable } from "../members/reach.ts";
+import { lastPollAt } from "../state/silence.ts";
+import type { ClusterState, EndProof, PhaseOf } from "../state/state.ts";
+import { findMissingCommits, type MissingCommits } from "./missing-commits.ts";
 import { usesAssignedSet } from "../durability/sync-sets.ts";
-import { isInActiveSite, mayWin, type PrimaryRequest } from "../sites.ts";
-import { type Defect, listDefects, scoreDefects } from "../defects.ts";
+import { isInActiveSite, mayWin, type PrimaryRequest } from "../members/sites.ts";
+import { type Defect, listDefects, scoreDefects } from "../defects/defects.ts";
 import { hasCompleteLog } from "./final-log.ts";
 import { findPromotionObstacle } from "./promotion-obstacle.ts";
 

@@ -1,6 +1,6 @@
 /** What follows from the end of a reign, as a table with one row for each cause. */
-import type { FailoverCause } from "../events.ts";
-import type { MemberRecord } from "../state.ts";
+import type { FailoverCause } from "../state/events.ts";
+import type { MemberRecord } from "../state/state.ts";
 
 type StateWithReason = Pick<MemberRecord, "state" | "reason">;
 

@@ -2,7 +2,7 @@
  * An operator who fails over to another site is shown the possible loss, and accepts it. The election must not lose
  * more.
  */
-import type { ClusterState, PhaseOf } from "../state.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 import type { Candidate } from "./candidates.ts";
 import { possibleLoss } from "./loss.ts";
 

@@ -4,10 +4,10 @@
  */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isPossibleSuccessor } from "../datasources.ts";
+import { isPossibleSuccessor } from "../members/datasources.ts";
 import { usesAssignedSet } from "../durability/sync-sets.ts";
 import { isDemoted } from "../operations/demotion.ts";
-import type { ClusterState } from "../state.ts";
+import type { ClusterState } from "../state/state.ts";
 import { hasUnappliedLog } from "./candidates.ts";
 
 /** Whether this replica should already follow the successor, which is not open yet. Spec: CHOOSE-12 */

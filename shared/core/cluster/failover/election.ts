@@ -25,20 +25,20 @@ import {
   toShownReason,
 } from "./candidates.ts";
 import { budgetDelayMs } from "./budget.ts";
-import { isReporting, isStoppedByHost } from "../datasources.ts";
+import { isReporting, isStoppedByHost } from "../members/datasources.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { suspendForBootingMembers, suspendForMoreLog, isOldPrimaryAwaited } from "./outage.ts";
 import { advanceInquiry } from "./inquiry.ts";
 import { whyPolicyForbidsElection } from "./policy.ts";
 import { mustWaitForTail, beginSalvage, hasLostFetcher, isTailBeingRead, isTailAdvancing } from "./salvage.ts";
-import type { PhaseOf } from "../state.ts";
+import type { PhaseOf } from "../state/state.ts";
 import { emitStartProgress } from "../operations/recovery.ts";
 import { findCommandResult } from "../operations/switchover.ts";
 import { mustWaitForForgottenReign, mustWaitForPromises, isProofByTimeout, effectiveProof } from "../lease/promises.ts";
-import { type StepContext, emit, emitOnce, member, setPhase, restartPhaseTimer } from "../context.ts";
+import { type StepContext, emit, emitOnce, member, setPhase, restartPhaseTimer } from "../state/context.ts";
 import { type MissingQuorum, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
-import { mayWin } from "../sites.ts";
+import { mayWin } from "../members/sites.ts";
 import { advanceHandover, mustWaitForStoppedPrimary } from "./switch-election.ts";
 import { isAttemptRequested, screenCandidates } from "./unpromotable.ts";
 import { chooseCandidate, electBest, mayLoseCommits } from "./winner.ts";

@@ -11,10 +11,10 @@ import { whyPolicyForbidsElection } from "./policy.ts";
 import { mustInquire } from "./inquiry.ts";
 import { effectiveProof } from "../lease/promises.ts";
 import { listBootingMembers } from "./outage.ts";
-import type { AbortCode, FailoverCause } from "../events.ts";
+import type { AbortCode, FailoverCause } from "../state/events.ts";
 import { abandonRecovery } from "../operations/recovery.ts";
 import { mayBeBusyWithSwitch } from "../operations/undo-switch.ts";
-import type { EndProof } from "../state.ts";
+import type { EndProof } from "../state/state.ts";
 import { dropUnopenedSets } from "../durability/sync-sets.ts";
 import {
   type StepContext,
@@ -26,7 +26,7 @@ import {
   recordUnconfirmedHosts,
   setPhase,
   setStep,
-} from "../context.ts";
+} from "../state/context.ts";
 
 /**
  * Tells a running primary to fence itself, and stops extending its lease. The phase `deposing` then waits for the

@@ -7,7 +7,7 @@ import { comparePositions, coversPosition, type Position } from "../../../domain
 import { isIntactSince } from "../durability/primary-log.ts";
 import { findLogProblem } from "../identity/lost-log.ts";
 import { demotedPosition } from "../operations/demotion.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 
 type Collecting = PhaseOf<"collecting">;
 

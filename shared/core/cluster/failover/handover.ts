@@ -3,10 +3,10 @@ import type { MemberServerReport } from "../../../domain/messages.ts";
 import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { Epoch } from "../../../domain/reign.ts";
-import type { StepContext } from "../context.ts";
-import type { SwitchFailure } from "../events.ts";
+import type { StepContext } from "../state/context.ts";
+import type { SwitchFailure } from "../state/events.ts";
 import { demotedPosition, isDemoted } from "../operations/demotion.ts";
-import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
+import type { ClusterState, PhaseOf, SwitchPlan } from "../state/state.ts";
 import { hasCompleteLog } from "./final-log.ts";
 
 /**

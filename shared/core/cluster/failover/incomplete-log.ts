@@ -3,9 +3,9 @@
  * log may then still have lost commits. Spec: LOSS-3
  */
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
-import type { StepContext } from "../context.ts";
+import type { StepContext } from "../state/context.ts";
 import { isLogReset } from "../identity/lost-log.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 
 /** With these problems a server acknowledges a commit before its log is on disk. A clean stop flushes the log. */
 const UNFLUSHED: Record<string, string> = {

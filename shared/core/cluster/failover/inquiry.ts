@@ -6,7 +6,7 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { emit, setPhase, type StepContext } from "../context.ts";
+import { emit, setPhase, type StepContext } from "../state/context.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
@@ -19,7 +19,7 @@ import {
   type LiveHost,
   type PhaseOf,
   type UnclearInquiry,
-} from "../state.ts";
+} from "../state/state.ts";
 import { abortElection } from "./abort.ts";
 import { eligibleMembers } from "./candidates.ts";
 

@@ -19,16 +19,16 @@ import {
   setIdentity,
   setPhase,
   type StepContext,
-} from "../context.ts";
+} from "../state/context.ts";
 import { interruptDurability } from "../durability/change.ts";
 import { dropSets, recordOpeningSet } from "../durability/sync-sets.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
 import { abandonRecovery } from "../operations/recovery.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
-import { isReporting, isSilent } from "../datasources.ts";
-import type { ClusterState, LeaseRecord } from "../state.ts";
-import { findOwnEpoch, isRestoring, leaseReportedBy, buildVoucher } from "../voucher.ts";
+import { isReporting, isSilent } from "../members/datasources.ts";
+import type { ClusterState, LeaseRecord } from "../state/state.ts";
+import { findOwnEpoch, isRestoring, leaseReportedBy, buildVoucher } from "../state/voucher.ts";
 import { markForReclone } from "./restored-coordinator.ts";
 
 /**

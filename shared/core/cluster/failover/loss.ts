@@ -4,14 +4,14 @@ import type { MemberName } from "../../../domain/names.ts";
 import { commonPoint, getLogUnit, logBeyond, type Position } from "../../../domain/position.ts";
 import type { LossFacts } from "../../../domain/problems/missing-commits.ts";
 import { getLossLimit } from "../../../domain/settings.ts";
-import { mayBeOutdated, toMissingFacts } from "../durability/missing-commits.ts";
+import { mayBeOutdated, toMissingFacts } from "./missing-commits.ts";
 import { findFinalReport, type LogEnd, measureMissingRecords } from "../durability/primary-log.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
-import { isLackingUnlogged, countUnlogged } from "../unlogged.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
+import { isLackingUnlogged, countUnlogged } from "../members/unlogged.ts";
 import type { Candidate } from "./candidates.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
-import { lastReadReport } from "../datasources.ts";
+import { lastReadReport } from "../members/datasources.ts";
 
 /**
  * Returns null if the best candidate is known to have every acknowledged commit. Otherwise returns how much log it is

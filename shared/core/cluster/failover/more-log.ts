@@ -7,14 +7,14 @@ import type { MemberServerReport, Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { Position } from "../../../domain/position.ts";
 import { listUnopenedEpochs } from "../../../domain/reign.ts";
-import { comparablePosition, isReporting } from "../datasources.ts";
-import { isOutOfSpace } from "../disk-space.ts";
+import { comparablePosition, isReporting } from "../members/datasources.ts";
+import { isOutOfSpace } from "../members/disk-space.ts";
 import { measureMissingRecords } from "../durability/primary-log.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
-import type { Ineligible } from "../events.ts";
+import type { Ineligible } from "../state/events.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { findCommandResult } from "../operations/switchover.ts";
-import type { ClusterState, Downtime, LiveHost, PhaseOf } from "../state.ts";
+import type { ClusterState, Downtime, LiveHost, PhaseOf } from "../state/state.ts";
 import { buildCandidates, chooseMostAdvanced, eligibleMembers, whyIneligible } from "./candidates.ts";
 import { whyLossNeedsOperator } from "./loss.ts";
 

@@ -4,7 +4,7 @@ import type { MemberName } from "../../../domain/names.ts";
 import { withoutLocalWrites } from "../../../domain/position.ts";
 import { type ProofKind, nextTimeline } from "../../../domain/reign.ts";
 import { recordOpeningSet } from "../durability/sync-sets.ts";
-import { type StepContext, emit, setPhase } from "../context.ts";
+import { type StepContext, emit, setPhase } from "../state/context.ts";
 
 interface NewEpoch {
   member: MemberName;

@@ -11,20 +11,28 @@ import {
 import { emitCandidates } from "./election.ts";
 import { markFailedUnlessMaintenance } from "./old-primary.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
-import { isStoppedByHost } from "../datasources.ts";
+import { isStoppedByHost } from "../members/datasources.ts";
 import { findCommandResult } from "../operations/switchover.ts";
 import { canFetchTail } from "./salvage.ts";
 import { chooseCandidate } from "./winner.ts";
-import type { AbortCode, FailoverCause } from "../events.ts";
-import type { ClusterState, EndProof, OperationRecord, PhaseOf } from "../state.ts";
+import type { AbortCode, FailoverCause } from "../state/events.ts";
+import type { ClusterState, EndProof, OperationRecord, PhaseOf } from "../state/state.ts";
 import { mayInquireAgain, needsInquiry } from "./inquiry.ts";
 import { isStartAdvancing } from "./more-log.ts";
 import { listAwaitedMembers } from "./outage.ts";
 import { isProofByTimeout, effectiveProof } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
-import { type StepContext, emit, beginOperation, member, nextOp, setPhase, restartPhaseTimer } from "../context.ts";
+import {
+  type StepContext,
+  emit,
+  beginOperation,
+  member,
+  nextOp,
+  setPhase,
+  restartPhaseTimer,
+} from "../state/context.ts";
 import { isBeyondLimit, measureLostLog, whyLossNeedsOperator } from "./loss.ts";
-import { mayWin } from "../sites.ts";
+import { mayWin } from "../members/sites.ts";
 import { findBlockedWinner } from "./unpromotable.ts";
 
 /** Starts another election as soon as a member can be elected, unless an operator has to decide first. Spec: STATE-5 */

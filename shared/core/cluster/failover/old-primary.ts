@@ -2,9 +2,9 @@
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { AGENT_GONE, CONSEQUENCES, EXCLUSIONS } from "./causes.ts";
-import type { FailoverCause } from "../events.ts";
-import type { EndProof } from "../state.ts";
-import { type StepContext, member, setState } from "../context.ts";
+import type { FailoverCause } from "../state/events.ts";
+import type { EndProof } from "../state/state.ts";
+import { type StepContext, member, setState } from "../state/context.ts";
 
 /** Gives the old primary the state that follows from the cause, unless an operator has set its state. Spec: STATE-1 */
 export function markOldPrimary(ctx: StepContext, primary: MemberName, cause: FailoverCause, proof: EndProof): void {

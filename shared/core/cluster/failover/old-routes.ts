@@ -11,13 +11,13 @@
  */
 import { isLeftStopped, type Poll, type Route } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { emitOnce, setHost, type StepContext } from "../context.ts";
-import { hasReported, isRejoinPlanned } from "../datasources.ts";
+import { emitOnce, setHost, type StepContext } from "../state/context.ts";
+import { hasReported, isRejoinPlanned } from "../members/datasources.ts";
 import { hasReleased, parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { findIssuedNonce, totalWaitMs } from "../lease/lease.ts";
 import { isDemoted } from "../operations/demotion.ts";
-import { lastPollAt } from "../silence.ts";
-import type { Admission, ClusterState, LiveHost, PhaseOf } from "../state.ts";
+import { lastPollAt } from "../state/silence.ts";
+import type { Admission, ClusterState, LiveHost, PhaseOf } from "../state/state.ts";
 
 /** Records that the reply to `host` lets its connector open sessions on the primary, if this route does. */
 export function recordAdmission(ctx: StepContext, host: HostName, route: Route | null): void {

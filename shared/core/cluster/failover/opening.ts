@@ -4,12 +4,12 @@ import type { MemberName } from "../../../domain/names.ts";
 import { hasReached, isAtPageBoundary } from "../../../domain/position.ts";
 import { toOpenedReign } from "../../../domain/reign.ts";
 import { hasUnappliedLog } from "./candidates.ts";
-import { reachableForMs, isNoMemberReporting, isReporting, isStoppedByHost } from "../datasources.ts";
-import { refusesAgent } from "../replication.ts";
+import { reachableForMs, isNoMemberReporting, isReporting, isStoppedByHost } from "../members/datasources.ts";
+import { refusesAgent } from "../members/replication.ts";
 import { fencePrimary } from "./end-of-reign.ts";
 import { mustWaitForOldRoutes } from "./old-routes.ts";
 import { retireOldPrimary } from "./retire.ts";
-import type { PhaseOf, SwitchPlan } from "../state.ts";
+import type { PhaseOf, SwitchPlan } from "../state/state.ts";
 import { isDemoted } from "../operations/demotion.ts";
 import { awaitFailoverMoves } from "../operations/moving-sessions.ts";
 import { findCommandResult } from "../operations/switchover.ts";
@@ -23,7 +23,7 @@ import {
   setState,
   setStep,
   restartPhaseTimer,
-} from "../context.ts";
+} from "../state/context.ts";
 
 /** Completes the failover once the new primary is writable. Fences it if its promotion fails or takes too long. Spec: OPEN-8 */
 export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): void {

@@ -7,10 +7,10 @@ import type { MemberName } from "../../../domain/names.ts";
 import { whyIneligible, presentCandidates } from "./candidates.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import { listMembersWithMoreLog, NOT_UP } from "./more-log.ts";
-import { emit, endOperation, setPhase, type StepContext } from "../context.ts";
-import { isReporting } from "../datasources.ts";
-import type { AbortCode, Ineligible } from "../events.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import { emit, endOperation, setPhase, type StepContext } from "../state/context.ts";
+import { isReporting } from "../members/datasources.ts";
+import type { AbortCode, Ineligible } from "../state/events.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 
 /** The reign that has ended. `code` says why there is no primary, once that is known. */

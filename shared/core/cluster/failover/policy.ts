@@ -1,6 +1,6 @@
 /** What the policy lets the coordinator decide, and what waits for an operator. */
-import type { AbortCode, FailoverCause } from "../events.ts";
-import type { ClusterState, OperationRecord } from "../state.ts";
+import type { AbortCode, FailoverCause } from "../state/events.ts";
+import type { ClusterState, OperationRecord } from "../state/state.ts";
 import { CONSEQUENCES } from "./causes.ts";
 
 /**

@@ -4,9 +4,9 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { DISK_IS_FULL } from "../../../domain/problems/primary.ts";
-import { getMemberEngine } from "../engines.ts";
-import { findRefusal } from "../reach.ts";
-import type { ClusterState } from "../state.ts";
+import { getMemberEngine } from "../members/engines.ts";
+import { findRefusal } from "../members/reach.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /** The pause after a member's second failed promotion in a row. Each further one makes it four times as long. */
 const FIRST_PAUSE_MS = 5_000;

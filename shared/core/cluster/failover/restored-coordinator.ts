@@ -20,11 +20,11 @@ import { type Epoch, type Reign, toOpenedReign, TIMELINE_LEEWAY } from "../../..
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isPairActive } from "../../../domain/standby.ts";
 import type { Exclusion, Voucher } from "../../../domain/voucher.ts";
-import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
-import { isReporting, activePrimary, recordReports, streamsFrom } from "../datasources.ts";
+import { type ClusterResponse, refused, setAtOnce } from "../state/responses.ts";
+import { isReporting, activePrimary, recordReports, streamsFrom } from "../members/datasources.ts";
 import { adoptNewerVersion } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
-import type { DurableState, LiveHost } from "../state.ts";
+import type { DurableState, LiveHost } from "../state/state.ts";
 import {
   hasEveryRequest,
   isVoucherAhead,
@@ -36,7 +36,7 @@ import {
   mergeVouchers,
   buildVoucher,
   withKnownHistory,
-} from "../voucher.ts";
+} from "../state/voucher.ts";
 import { hasDefaultDurability } from "../durability/default.ts";
 import { assumeWorstCaseSet } from "../durability/sync-sets.ts";
 import {
@@ -51,7 +51,7 @@ import {
   setMember,
   setPhase,
   setState,
-} from "../context.ts";
+} from "../state/context.ts";
 import { fencePrimary } from "./end-of-reign.ts";
 
 /**

@@ -7,10 +7,10 @@ import { isInRecovery } from "../../../domain/messages.ts";
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
-import { hasDiverged, isReporting } from "../datasources.ts";
+import { hasDiverged, isReporting } from "../members/datasources.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
-import { type StepContext, member, setMember, setState } from "../context.ts";
+import { type StepContext, member, setMember, setState } from "../state/context.ts";
 
 /** These reasons only say that the member was unavailable. Every other reason names a fault that needs a fix. */
 const UNAVAILABLE_REASONS: ReadonlySet<StateReason["kind"]> = new Set([

@@ -9,16 +9,16 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { toLogAmount, comparePositions, lsnDistance } from "../../../domain/position.ts";
 import { TAIL_TIMEOUT_FACTOR } from "../../../domain/timing.ts";
-import { isReporting } from "../datasources.ts";
+import { isReporting } from "../members/datasources.ts";
 import { findBestReachable } from "./stand-in.ts";
 import { isLogBeingRead } from "./handover.ts";
 import { buildCandidates, chooseMostAdvanced, presentCandidates, whyIneligible, winnerInSite } from "./candidates.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { effectiveProof } from "../lease/promises.ts";
-import { isSlowToAnswer } from "../replication.ts";
-import type { ClusterState, PhaseOf, Salvage } from "../state.ts";
+import { isSlowToAnswer } from "../members/replication.ts";
+import type { ClusterState, PhaseOf, Salvage } from "../state/state.ts";
 import { hasCommandEnded, findCommandResult } from "../operations/switchover.ts";
-import { type StepContext, emit, setPhase } from "../context.ts";
+import { type StepContext, emit, setPhase } from "../state/context.ts";
 
 type Collecting = PhaseOf<"collecting">;
 type Fetching = Extract<Salvage, { kind: "fetching" }>;

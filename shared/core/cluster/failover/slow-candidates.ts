@@ -6,12 +6,12 @@
 import { whyIneligible } from "./candidates.ts";
 import { hasCode } from "../../../domain/task-codes.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isReporting, isOnline } from "../datasources.ts";
+import { isReporting, isOnline } from "../members/datasources.ts";
 import { parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { isElectable } from "../lease/electorate.ts";
 import { findCommandResult } from "../operations/switchover.ts";
-import { isSlowToAnswer, recentMs } from "../replication.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import { isSlowToAnswer, recentMs } from "../members/replication.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 
 type Collecting = PhaseOf<"collecting">;
 

@@ -7,16 +7,16 @@ import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { toleranceMs } from "../../../domain/timing.ts";
 import { buildCandidates, chooseMostAdvanced, eligibleMembers } from "./candidates.ts";
-import { isReporting, isPossibleSuccessor, isReplicating } from "../datasources.ts";
-import { isOutOfSpace } from "../disk-space.ts";
-import type { FailoverCause } from "../events.ts";
-import type { PhaseOf } from "../state.ts";
+import { isReporting, isPossibleSuccessor, isReplicating } from "../members/datasources.ts";
+import { isOutOfSpace } from "../members/disk-space.ts";
+import type { FailoverCause } from "../state/events.ts";
+import type { PhaseOf } from "../state/state.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { findLossObstacle, isLossBeyondLimit } from "./no-primary.ts";
-import type { StepContext } from "../context.ts";
-import { possibleAcknowledgers, expectedAcknowledgers } from "../durability/placement.ts";
-import { findReachResult } from "../reach.ts";
-import { mayWin } from "../sites.ts";
+import type { StepContext } from "../state/context.ts";
+import { possibleAcknowledgers, expectedAcknowledgers } from "../members/placement.ts";
+import { findReachResult } from "../members/reach.ts";
+import { mayWin } from "../members/sites.ts";
 
 /**
  * Returns why the running primary must be fenced, or null if it stays.

@@ -4,7 +4,7 @@
  */
 import { coversPosition } from "../../../domain/position.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 import { type Candidate, chooseMostAdvanced, filterReachable, winnerInSite } from "./candidates.ts";
 import { whyLossNeedsOperator } from "./loss.ts";
 

@@ -2,12 +2,12 @@
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { collectTimeoutMs } from "./slow-candidates.ts";
 import { whyIneligible, whyNotFinal } from "./candidates.ts";
-import { reachableForMs, isReporting } from "../datasources.ts";
-import { lastPollAt } from "../silence.ts";
+import { reachableForMs, isReporting } from "../members/datasources.ts";
+import { lastPollAt } from "../state/silence.ts";
 import { mustWaitForTail, beginSalvage, emitTailOutcome } from "./salvage.ts";
-import type { PhaseOf } from "../state.ts";
+import type { PhaseOf } from "../state/state.ts";
 import { evaluateHandover, recordSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
-import { type StepContext, emit, setPhase, setStep, restartPhaseTimer } from "../context.ts";
+import { type StepContext, emit, setPhase, setStep, restartPhaseTimer } from "../state/context.ts";
 import { beginReign } from "./winner.ts";
 import { beginConversion } from "../upgrade/conversion.ts";
 import { isConverting } from "../upgrade/state.ts";

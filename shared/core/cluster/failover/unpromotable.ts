@@ -1,8 +1,8 @@
 /** What an election does if its winner cannot be promoted. That member's log counts all the same. Spec: DEFECT-6 */
 import type { MemberName } from "../../../domain/names.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
-import type { PrimaryRequest } from "../sites.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import type { PrimaryRequest } from "../members/sites.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 import { buildCandidates, type Candidate, presentCandidates, winnerInSite } from "./candidates.ts";
 import { findPromotionObstacle, type PromotionObstacle } from "./promotion-obstacle.ts";
 import { chooseCandidate } from "./winner.ts";

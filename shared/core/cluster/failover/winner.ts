@@ -14,26 +14,26 @@ import {
   winnerInSite,
 } from "./candidates.ts";
 import { countFailover } from "./budget.ts";
-import { isOutOfSpace } from "../disk-space.ts";
+import { isOutOfSpace } from "../members/disk-space.ts";
 import { markFailed } from "./old-primary.ts";
 import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
 import { emitTailOutcome } from "./salvage.ts";
 import { replaceIfUnreachable } from "./stand-in.ts";
-import { findOwnEpoch } from "../voucher.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import { findOwnEpoch } from "../state/voucher.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 import { recordHandover } from "./handover.ts";
 import { recordPossibleLoss } from "../operations/lost-writes.ts";
-import { emitFailoverSteps, type StepContext, emit, member } from "../context.ts";
+import { emitFailoverSteps, type StepContext, emit, member } from "../state/context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
-import { listDefects } from "../defects.ts";
+import { listDefects } from "../defects/defects.ts";
 import { isIntactSince } from "../durability/primary-log.ts";
 import { isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
-import { isInActiveSite } from "../sites.ts";
+import { isInActiveSite } from "../members/sites.ts";
 import { measureLostLog, possibleLoss, whyLossNeedsOperator } from "./loss.ts";
 import { exceedsAcceptedLoss } from "./consent.ts";
-import { lastReadReport } from "../datasources.ts";
+import { lastReadReport } from "../members/datasources.ts";
 
 type Collecting = PhaseOf<"collecting">;
 

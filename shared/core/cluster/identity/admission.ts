@@ -11,11 +11,11 @@ import type { Poll } from "../../../domain/messages.ts";
 import { type HostName } from "../../../domain/names.ts";
 import type { Voucher } from "../../../domain/voucher.ts";
 import { TIMELINE_LEEWAY } from "../../../domain/reign.ts";
-import { hasSeenNewerNumbers, wasAdmittedAfterBackup, buildVoucher } from "../voucher.ts";
+import { hasSeenNewerNumbers, wasAdmittedAfterBackup, buildVoucher } from "../state/voucher.ts";
 import { isElsewhere, isSameStart } from "./duplicate-agents.ts";
 import { refuseOtherEngine } from "./other-engine.ts";
-import { lastPollAt } from "../silence.ts";
-import type { ClusterState, RequestRefusal } from "../state.ts";
+import { lastPollAt } from "../state/silence.ts";
+import type { ClusterState, RequestRefusal } from "../state/state.ts";
 import { findVouchedSystem } from "./system.ts";
 import { describeUnsupported } from "../../../domain/version.ts";
 

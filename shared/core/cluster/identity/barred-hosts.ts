@@ -9,8 +9,8 @@
  * the peer key, and can use it under another host's name until that key is rotated. Spec: TOKEN-5
  */
 import type { HostName } from "../../../domain/names.ts";
-import type { StepContext } from "../context.ts";
-import type { ClusterState } from "../state.ts";
+import type { StepContext } from "../state/context.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /**
  * The limit on the list of barred hosts, which is more than any dataservice has hosts. Beyond it, the oldest entry of a

@@ -11,11 +11,11 @@ import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { hasReached } from "../../../domain/position.ts";
-import { type ClusterResponse, refused } from "../responses.ts";
-import { isRestoring } from "../voucher.ts";
-import type { DuplicateEvidence } from "../events.ts";
-import { type ClusterState, type DurableState, type LiveHost, type LiveState, NEW_IDENTITY } from "../state.ts";
-import { type StepContext, emit, identity, member, nextOp, setIdentity, setPhase, setState } from "../context.ts";
+import { type ClusterResponse, refused } from "../state/responses.ts";
+import { isRestoring } from "../state/voucher.ts";
+import type { DuplicateEvidence } from "../state/events.ts";
+import { type ClusterState, type DurableState, type LiveHost, type LiveState, NEW_IDENTITY } from "../state/state.ts";
+import { type StepContext, emit, identity, member, nextOp, setIdentity, setPhase, setState } from "../state/context.ts";
 
 /**
  * Whether two polls come from one agent process. Start counts are comparable only if the data directory's id

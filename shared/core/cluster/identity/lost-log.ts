@@ -16,9 +16,9 @@ import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { LogPoint, Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { furtherPosition, hasReached, type Position, syncedPosition } from "../../../domain/position.ts";
-import { isRestoring } from "../voucher.ts";
-import type { ClusterState } from "../state.ts";
-import { type StepContext, emit, identity, member, setHost, setIdentity, setState } from "../context.ts";
+import { isRestoring } from "../state/voucher.ts";
+import type { ClusterState } from "../state/state.ts";
+import { type StepContext, emit, identity, member, setHost, setIdentity, setState } from "../state/context.ts";
 
 /**
  * Records the furthest position of a member's log from an admitted poll, and checks whether the log has become shorter.

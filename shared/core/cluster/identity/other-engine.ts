@@ -5,7 +5,7 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { type EngineName } from "../../../domain/position.ts";
-import type { ClusterState, RequestRefusal } from "../state.ts";
+import type { ClusterState, RequestRefusal } from "../state/state.ts";
 import { ENGINES } from "../../../domain/engines.ts";
 
 /**

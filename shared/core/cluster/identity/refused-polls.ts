@@ -8,7 +8,7 @@ import type { HostName } from "../../../domain/names.ts";
 import type { EngineName } from "../../../domain/position.ts";
 import { hasDuplicateAgent } from "./duplicate-agents.ts";
 import { engineNeeded } from "./other-engine.ts";
-import type { ClusterState, LiveState, RequestRefusal, RefusedAgent } from "../state.ts";
+import type { ClusterState, LiveState, RequestRefusal, RefusedAgent } from "../state/state.ts";
 
 /** A refused agent polls again every second. After this many missed polls it counts as stopped. */
 const MAX_MISSED_POLLS = 3;

@@ -7,8 +7,8 @@
  */
 import type { Poll } from "../../../domain/messages.ts";
 import { isCopyIncarnation } from "../../../domain/host-replacement.ts";
-import { identity, setIdentity, type StepContext } from "../context.ts";
-import { type ClusterState, type Identity, NEW_IDENTITY } from "../state.ts";
+import { identity, setIdentity, type StepContext } from "../state/context.ts";
+import { type ClusterState, type Identity, NEW_IDENTITY } from "../state/state.ts";
 
 /**
  * Builds the identity of the next agent under this name. Epochs that the old host has released stay released. None of

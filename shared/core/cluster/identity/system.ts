@@ -1,10 +1,10 @@
 /** The servers' system identifier, which a major upgrade of PostgreSQL changes. Spec: UPGRADE-1 */
 import type { Poll } from "../../../domain/messages.ts";
 import type { Voucher } from "../../../domain/voucher.ts";
-import { identity, setHost, setIdentity, type StepContext } from "../context.ts";
-import type { DurableState } from "../state.ts";
+import { identity, setHost, setIdentity, type StepContext } from "../state/context.ts";
+import type { DurableState } from "../state/state.ts";
 import { hideOtherVersion } from "../upgrade/state.ts";
-import { isVoucherAhead } from "../voucher.ts";
+import { isVoucherAhead } from "../state/voucher.ts";
 
 /** Makes this cluster the dataservice's, and forgets every position in the other. */
 export function adoptSystem(ctx: StepContext, systemId: string): void {

@@ -1,10 +1,10 @@
 /** Decides when and on which member a backup is taken. Spec: BACKUP-1 */
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import type { StepContext } from "../context.ts";
-import { isReporting, streamsFrom } from "../datasources.ts";
-import { isGapBackupDue, recentGapBackups } from "../backup-schedule.ts";
-import type { ClusterState } from "../state.ts";
+import type { StepContext } from "../state/context.ts";
+import { isReporting, streamsFrom } from "../members/datasources.ts";
+import { isGapBackupDue, recentGapBackups } from "./backup-schedule.ts";
+import type { ClusterState } from "../state/state.ts";
 import {
   getBackups,
   beginJob,

@@ -8,10 +8,10 @@
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { JobRun } from "../../../domain/jobs.ts";
 import type { HostName } from "../../../domain/names.ts";
-import type { StepContext } from "../context.ts";
-import { isReporting, isReignChanging, activePrimary } from "../datasources.ts";
-import { isDeciding } from "../identity/installation.ts";
-import type { ClusterState } from "../state.ts";
+import type { StepContext } from "../state/context.ts";
+import { isReporting, isReignChanging, activePrimary } from "../members/datasources.ts";
+import { isDeciding } from "../coordinators/installation.ts";
+import type { ClusterState } from "../state/state.ts";
 import type { JobHandler } from "./kind.ts";
 
 /** A check costs about a second of CPU time, as much as an idle agent uses in five minutes. */

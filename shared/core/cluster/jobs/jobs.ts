@@ -4,16 +4,16 @@
  */
 import { JOB_KINDS, type JobEvent, type JobKind, type JobOrders } from "../../../domain/jobs.ts";
 import type { Poll } from "../../../domain/messages.ts";
-import { recordArchiveReport } from "../archive.ts";
-import type { StepContext } from "../context.ts";
-import { isDeciding, refuseNotDeciding } from "../identity/installation.ts";
-import type { ClusterResponse } from "../responses.ts";
+import { recordArchiveReport } from "./archive.ts";
+import type { StepContext } from "../state/context.ts";
+import { isDeciding, refuseNotDeciding } from "../coordinators/installation.ts";
+import type { ClusterResponse } from "../state/responses.ts";
 import { BACKUPS } from "./backups.ts";
 import { CHECKS, requestChecks } from "./checks.ts";
 import type { JobHandler } from "./kind.ts";
 import { createListedHandler, requestListedJob } from "./records.ts";
 import { VERIFICATIONS } from "./verifications.ts";
-import { requestProfiles } from "../profiles.ts";
+import { requestProfiles } from "../members/profiles.ts";
 import { UPGRADE_JOBS } from "../upgrade/record.ts";
 
 const LISTED = { backup: BACKUPS, verify: VERIFICATIONS };

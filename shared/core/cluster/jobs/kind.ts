@@ -1,6 +1,6 @@
 /** The interface that each kind of job implements for the coordinator. */
 import type { Poll } from "../../../domain/messages.ts";
-import type { StepContext } from "../context.ts";
+import type { StepContext } from "../state/context.ts";
 
 export interface JobHandler {
   /** Records what a poll reports about this kind of job. */

@@ -14,19 +14,19 @@ import {
 } from "../../../domain/jobs.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { emit, type StepContext } from "../context.ts";
-import { isReporting, isOnline, isStoppedByHost, activePrimary } from "../datasources.ts";
-import { dataAgeMs } from "../replication.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import { isReporting, isOnline, isStoppedByHost, activePrimary } from "../members/datasources.ts";
+import { dataAgeMs } from "../members/replication.ts";
 import {
   type ClusterResponse,
   refuseNoPrimary,
   refused,
   refuseWhileRestoring,
   refuseUnknownMember,
-} from "../responses.ts";
-import { silentSince } from "../silence.ts";
-import type { ClusterState } from "../state.ts";
-import { isRestoring } from "../voucher.ts";
+} from "../state/responses.ts";
+import { silentSince } from "../state/silence.ts";
+import type { ClusterState } from "../state/state.ts";
+import { isRestoring } from "../state/voucher.ts";
 import type { JobHandler } from "./kind.ts";
 
 /** How many records of each kind are stored. The record of the last successful job is always stored in addition. */

@@ -5,8 +5,8 @@
 import type { JobRecord } from "../../../domain/jobs.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { RecoveryCode } from "../../../domain/recovery.ts";
-import type { StepContext } from "../context.ts";
-import type { ClusterState } from "../state.ts";
+import type { StepContext } from "../state/context.ts";
+import type { ClusterState } from "../state/state.ts";
 import {
   beginJob,
   pickJobMember,

@@ -6,8 +6,8 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
-import type { StepContext } from "../context.ts";
-import type { ClusterState } from "../state.ts";
+import type { StepContext } from "../state/context.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /** Records the announcement. It is ignored for any host but the primary's, because the others hold no lease. */
 export function announceRestart(ctx: StepContext, host: HostName): void {

@@ -12,12 +12,12 @@
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isReporting, isOnline, isSilent } from "../datasources.ts";
+import { isReporting, isOnline, isSilent } from "../members/datasources.ts";
 import { restartExpiryWait } from "./lease.ts";
 import { isProofByTimeout } from "./promises.ts";
-import type { ClusterState, Identity, PhaseOf } from "../state.ts";
-import { type StepContext, emitOnce, member, setIdentity } from "../context.ts";
-import { lastPrimary } from "../sites.ts";
+import type { ClusterState, Identity, PhaseOf } from "../state/state.ts";
+import { type StepContext, emitOnce, member, setIdentity } from "../state/context.ts";
+import { lastPrimary } from "../members/sites.ts";
 
 /** Adds and removes members, as far as the phase allows. Spec: ALONE-6 */
 export function updateElectorate(ctx: StepContext): void {

@@ -18,8 +18,8 @@ import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isShortLease, renewalThresholdMs, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
 import { TIMINGS } from "../../../domain/timing.ts";
 import { isElsewhere, isSameStart } from "../identity/duplicate-agents.ts";
-import type { LeaseRecord, LiveHost, Witness } from "../state.ts";
-import type { StepContext } from "../context.ts";
+import type { LeaseRecord, LiveHost, Witness } from "../state/state.ts";
+import type { StepContext } from "../state/context.ts";
 import { isAboutToRestart } from "./agent-restart.ts";
 
 /**

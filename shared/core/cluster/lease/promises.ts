@@ -9,8 +9,8 @@ import type { Poll, PromiseReport, Reply } from "../../../domain/messages.ts";
 import type { Epoch, Reign } from "../../../domain/reign.ts";
 import { expiryWaitMs, MAX_FENCE_MS } from "../../../domain/settings.ts";
 import { hasReleased, isSameStart } from "../identity/duplicate-agents.ts";
-import type { ClusterState, EndProof } from "../state.ts";
-import { type StepContext, emitOnce } from "../context.ts";
+import type { ClusterState, EndProof } from "../state/state.ts";
+import { type StepContext, emitOnce } from "../state/context.ts";
 
 /**
  * When the last reported promise of the electorate ends, on the coordinator's clock (`live.at`). Returns null if none

@@ -13,8 +13,8 @@ import { expiryWaitMs } from "../../../domain/settings.ts";
 import { isElectable } from "./electorate.ts";
 import { isElsewhere } from "../identity/duplicate-agents.ts";
 import { hasNoExpiry } from "./lease.ts";
-import type { ClusterState, LeaseRecord, ReplacedStart } from "../state.ts";
-import type { StepContext } from "../context.ts";
+import type { ClusterState, LeaseRecord, ReplacedStart } from "../state/state.ts";
+import type { StepContext } from "../state/context.ts";
 
 /** How many earlier agent processes of a host are remembered. */
 const MAX_REPLACED = 8;

@@ -5,10 +5,10 @@
 import { hasUnverifiedConfig } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isNearlyCaughtUp } from "../../../domain/position.ts";
-import { emit, type StepContext } from "../context.ts";
-import { isStoppedByHost } from "../datasources.ts";
-import { type Defect, listDefects, scoreDefects } from "../defects.ts";
-import type { SwitchFailure } from "../events.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import { isStoppedByHost } from "../members/datasources.ts";
+import { type Defect, listDefects, scoreDefects } from "../defects/defects.ts";
+import type { SwitchFailure } from "../state/events.ts";
 import {
   settingsAwaitingRestart,
   differencesFor,
@@ -17,9 +17,9 @@ import {
   profileWaitMs,
   setProfiles,
   unintendedDifferences,
-} from "../profiles.ts";
-import { awaitsLogins } from "../reach.ts";
-import type { ClusterState, SwitchPlan } from "../state.ts";
+} from "../members/profiles.ts";
+import { awaitsLogins } from "../members/reach.ts";
+import type { ClusterState, SwitchPlan } from "../state/state.ts";
 import { wasProbedInStep } from "./undo-switch.ts";
 
 /** The transcript lists at most this many differences. */

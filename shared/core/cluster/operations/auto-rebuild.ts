@@ -4,12 +4,12 @@
 import { type AutomaticRebuild, MAX_HELD_LOSSES, type RebuildBlocker } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasDiverged, isReporting, activePrimary } from "../datasources.ts";
+import { hasDiverged, isReporting, activePrimary } from "../members/datasources.ts";
 import { isLastAcknowledger } from "../durability/too-few.ts";
 import { isLogReset } from "../identity/lost-log.ts";
-import { isReplayRebuildable, isPrimaryServing, lacksRemovedLog } from "../replication.ts";
-import type { ClusterState } from "../state.ts";
-import { findRunningCopy } from "./copies.ts";
+import { isReplayRebuildable, isPrimaryServing, lacksRemovedLog } from "../members/replication.ts";
+import type { ClusterState } from "../state/state.ts";
+import { findRunningCopy } from "../members/copies.ts";
 import { heldLosses, mayHoldOnlyCopy } from "./lost-writes.ts";
 
 /** Whether the recovery under way is automatic, and is allowed to rebuild. */

@@ -3,8 +3,8 @@
  * copy is right, so a rebuild treats the member's as lost writes. Spec: REBUILD-9
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { identity, member, setMember, type StepContext } from "../context.ts";
-import type { ClusterState } from "../state.ts";
+import { identity, member, setMember, type StepContext } from "../state/context.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /**
  * The errors of an applier that say nothing about its rows: lock waits, killed statements, a full disk, a relay log that

@@ -4,9 +4,9 @@
  */
 import { type Command, DEMOTED, isInRecovery, type Poll } from "../../../domain/messages.ts";
 import type { Position } from "../../../domain/position.ts";
-import { hasReported, isReporting, isStoppedByHost } from "../datasources.ts";
+import { hasReported, isReporting, isStoppedByHost } from "../members/datasources.ts";
 import { findLogProblem } from "../identity/lost-log.ts";
-import type { ClusterState } from "../state.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /**
  * Adds the permission to demote to a command as it is sent. The permission is not stored with the command, because it

@@ -13,9 +13,9 @@
  */
 import type { Command, DrainRound } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { emit, forgetCommand, setStep, type StepContext } from "../context.ts";
-import { isReporting } from "../datasources.ts";
-import type { ClusterState, SwitchPlan } from "../state.ts";
+import { emit, forgetCommand, setStep, type StepContext } from "../state/context.ts";
+import { isReporting } from "../members/datasources.ts";
+import type { ClusterState, SwitchPlan } from "../state/state.ts";
 
 /** Ordinary clients rarely leave a transaction idle for this long, and waiting clients hardly notice it. */
 const FIRST_STALL_MS = 400;

@@ -10,9 +10,9 @@
 import type { CommandResult } from "../../../domain/messages.ts";
 import type { Settings } from "../../../domain/settings.ts";
 import { LONG_TRANSACTION_MS, type TransactionFate, type TransactionOrder } from "../../../domain/transactions.ts";
-import { emit, forgetCommand, setStep, type StepContext } from "../context.ts";
-import { isStoppedByHost } from "../datasources.ts";
-import type { PreparingStage, SwitchPlan, SwitchStep } from "../state.ts";
+import { emit, forgetCommand, setStep, type StepContext } from "../state/context.ts";
+import { isStoppedByHost } from "../members/datasources.ts";
+import type { PreparingStage, SwitchPlan, SwitchStep } from "../state/state.ts";
 
 /**
  * The longest wait for transactions if the primary's host is stopping its server. That host waits only 90 s for the

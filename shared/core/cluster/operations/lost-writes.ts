@@ -16,14 +16,20 @@ import {
   includesTimeline,
 } from "../../../domain/position.ts";
 import { listAncestry } from "../../../domain/reign.ts";
-import { emit, identity, member, setMember, type StepContext } from "../context.ts";
-import { hasDiverged, hasEmptyDataDirectory, isReporting, activePrimary, lastReadReport } from "../datasources.ts";
-import { findErrantTransactions } from "../errant.ts";
+import { emit, identity, member, setMember, type StepContext } from "../state/context.ts";
+import {
+  hasDiverged,
+  hasEmptyDataDirectory,
+  isReporting,
+  activePrimary,
+  lastReadReport,
+} from "../members/datasources.ts";
+import { findErrantTransactions } from "../members/errant.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
-import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
-import type { ClusterState, MemberRecord } from "../state.ts";
+import { type ClusterResponse, refused, setAtOnce } from "../state/responses.ts";
+import type { ClusterState, MemberRecord } from "../state/state.ts";
 import { findConflict, recordConflict } from "./conflicts.ts";
-import { findOwnEpoch } from "../voucher.ts";
+import { findOwnEpoch } from "../state/voucher.ts";
 
 /**
  * The part of a diverged member's log that the primary lacks; null if there is none or it cannot be measured. The

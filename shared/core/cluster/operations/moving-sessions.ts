@@ -7,9 +7,9 @@ import { type SessionMoves, sumCuts } from "../../../domain/kept-sessions.ts";
 import type { Route, SessionPreparation } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import type { Epoch } from "../../../domain/reign.ts";
-import { emit, type StepContext } from "../context.ts";
-import { isReporting, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
-import type { ClusterState } from "../state.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import { isReporting, isSilent, isStoppedByHost, streamsFrom } from "../members/datasources.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /** Whether the switch waits for connectors to save their idle sessions. Spec: KEEP-7 */
 export function isSavingSessions({ durable: { plan } }: ClusterState): boolean {

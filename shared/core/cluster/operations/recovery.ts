@@ -36,15 +36,21 @@ import {
   isSilent,
   isStoppedByHost,
   activePrimary,
-} from "../datasources.ts";
-import { hasRegainedSpace, isOutOfSpace } from "../disk-space.ts";
+} from "../members/datasources.ts";
+import { hasRegainedSpace, isOutOfSpace } from "../members/disk-space.ts";
 import { isLastAcknowledger, repairFacts } from "../durability/too-few.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
-import { findErrantTransactions, isErrantReportPending, isOwnWriteUnknown } from "../errant.ts";
-import type { RecoverFailure } from "../events.ts";
-import { isWaitingForDelay, hasCaughtUp, hasReplayFailed, replayIdleMs, lacksRemovedLog } from "../replication.ts";
-import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
+import { findErrantTransactions, isErrantReportPending, isOwnWriteUnknown } from "../members/errant.ts";
+import type { RecoverFailure } from "../state/events.ts";
+import {
+  isWaitingForDelay,
+  hasCaughtUp,
+  hasReplayFailed,
+  replayIdleMs,
+  lacksRemovedLog,
+} from "../members/replication.ts";
+import type { ClusterState, RecoverPlan, RecoverStep } from "../state/state.ts";
 import {
   buildAutomaticRebuild,
   isAutoRebuilding,
@@ -54,7 +60,7 @@ import {
   hasThirdCopy,
 } from "./auto-rebuild.ts";
 import { mayHoldOnlyCopy, recordLostWrites, recordRebuildReport, divergedLog } from "./lost-writes.ts";
-import { findRunningCopy } from "./copies.ts";
+import { findRunningCopy } from "../members/copies.ts";
 import { beginSwitchTo, bestTarget, hasCommandEnded, findCommandResult } from "./switchover.ts";
 import {
   emit,
@@ -67,8 +73,8 @@ import {
   setState,
   setStep,
   type StepContext,
-} from "../context.ts";
-import { isInActiveSite } from "../sites.ts";
+} from "../state/context.ts";
+import { isInActiveSite } from "../members/sites.ts";
 
 /**
  * How long an agent may be silent, or a following server may apply nothing, before the member's recovery fails.

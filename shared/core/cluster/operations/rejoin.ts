@@ -13,16 +13,16 @@ import {
   isOnline,
   isStoppedByHost,
   isPossibleSuccessor,
-} from "../datasources.ts";
+} from "../members/datasources.ts";
 import { hasDefaultDurability } from "../durability/default.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { isCancelPending, mustFailForReplay, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
-import { findRunningCopy } from "./copies.ts";
+import { findRunningCopy } from "../members/copies.ts";
 import { reviewLosses } from "./lost-writes.ts";
 import { emitRecoveryBegun } from "./recovery.ts";
-import { lastPollAt } from "../silence.ts";
-import type { ClusterState, MemberRecord, RecoverPlan } from "../state.ts";
+import { lastPollAt } from "../state/silence.ts";
+import type { ClusterState, MemberRecord, RecoverPlan } from "../state/state.ts";
 import {
   type StepContext,
   beginOperation,
@@ -31,7 +31,7 @@ import {
   nextOp,
   setPlan,
   setState,
-} from "../context.ts";
+} from "../state/context.ts";
 import { isHeldByUpgrade } from "../upgrade/state.ts";
 
 /** The pause after an automatic recovery. It doubles with each attempt, up to `MAX_PAUSE_MS`. */

@@ -22,7 +22,7 @@ import {
   setState,
   setStep,
   type StepContext,
-} from "../context.ts";
+} from "../state/context.ts";
 import { coversPosition, isNearlyCaughtUp, parseLsn, type Position, positionNumber } from "../../../domain/position.ts";
 import { type CommandResult, type ConnectorReport, isInRecovery } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
@@ -35,13 +35,13 @@ import {
   isStoppedByHost,
   activePrimary,
   streamsFrom,
-} from "../datasources.ts";
-import { findDirectSessions } from "../direct-sessions.ts";
-import type { SwitchFailure } from "../events.ts";
+} from "../members/datasources.ts";
+import { findDirectSessions } from "../members/direct-sessions.ts";
+import type { SwitchFailure } from "../state/events.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
-import { isMemberUnreachable, evaluateReach } from "../reach.ts";
-import { isSlowToAnswer } from "../replication.ts";
-import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
+import { isMemberUnreachable, evaluateReach } from "../members/reach.ts";
+import { isSlowToAnswer } from "../members/replication.ts";
+import type { ClusterState, SwitchPlan, SwitchStep } from "../state/state.ts";
 import { beginNextRound, findConnectorStallMs, isLettingClientsIn } from "./drain-rounds.ts";
 import { emitLostSlots, warnOfSlots, warnOfUnloggedTables } from "./unreplicated.ts";
 import {
@@ -60,9 +60,9 @@ import {
   unpreparedHosts,
 } from "./moving-sessions.ts";
 import { mayBeBusyWithSwitch, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
-import { nearestTargets, getSite } from "../sites.ts";
-import { countUnlogged } from "../unlogged.ts";
-import { requestProfiles } from "../profiles.ts";
+import { nearestTargets, getSite } from "../members/sites.ts";
+import { countUnlogged } from "../members/unlogged.ts";
+import { requestProfiles } from "../members/profiles.ts";
 import { hasTargetStopped, evaluateSwitchTarget, withMildestDefects } from "./alike-target.ts";
 
 /**

@@ -5,10 +5,10 @@
  */
 import { isMemberStream } from "../../../domain/host-replacement.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isOnline, activePrimary } from "../datasources.ts";
-import type { SwitchFailure } from "../events.ts";
+import { isOnline, activePrimary } from "../members/datasources.ts";
+import type { SwitchFailure } from "../state/events.ts";
 import { parseNonceCounter } from "../identity/duplicate-agents.ts";
-import type { ClusterState, SwitchPlan } from "../state.ts";
+import type { ClusterState, SwitchPlan } from "../state/state.ts";
 
 /** If the agent's own test commit has waited this long, it hangs. A busy disk alone does not take that long. */
 export const HANGING_COMMIT_MS = 1_000;

@@ -3,9 +3,9 @@
  * target lacks. Slots are named before the switch holds clients, and again when it has ended. Spec: SLOT-1
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { emit, type StepContext } from "../context.ts";
-import type { LogEvent } from "../events.ts";
-import type { SwitchPlan } from "../state.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import type { LogEvent } from "../state/events.ts";
+import type { SwitchPlan } from "../state/state.ts";
 
 /**
  * Warns about the slots that the target lacks, before any client has to wait for the switch. Returns them to be stored

@@ -2,10 +2,10 @@
 import { hostAndPort, type MemberName } from "../../../domain/names.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
-import { hasReported, activePrimary, streamsFrom } from "../datasources.ts";
+import { hasReported, activePrimary, streamsFrom } from "../members/datasources.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
-import { isMemberUnreachable, findReachResult } from "../reach.ts";
-import type { ClusterState } from "../state.ts";
+import { isMemberUnreachable, findReachResult } from "../members/reach.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /**
  * Reports the members that are shut out (barred) because their last token was revoked. A replaced member is barred too

@@ -3,7 +3,7 @@ import { hasTrait } from "../../../domain/problems/meanings.ts";
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { joinWithAnd } from "../../../domain/problems/declare.ts";
-import { isReporting } from "../datasources.ts";
+import { isReporting } from "../members/datasources.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
 import { eligibleMembers, hasUnappliedLog } from "../failover/candidates.ts";
@@ -14,7 +14,7 @@ import { findBlockedWinner } from "../failover/unpromotable.ts";
 import { isElectable, needsPromises } from "../lease/electorate.ts";
 import { hasNoExpiry, totalWaitMs } from "../lease/lease.ts";
 import { isProofByTimeout, promisedUntil } from "../lease/promises.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
 
 export interface Wait {
   /** The rest of a sentence that begins with "Waiting for". */

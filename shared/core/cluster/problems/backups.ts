@@ -4,9 +4,9 @@ import type { JobRecord } from "../../../domain/jobs.ts";
 import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { getBackups, lastGoodJob, runningJob } from "../jobs/records.ts";
-import { archiveFailure, archiveGap, archiveSummary, findMissingBackup } from "../archive.ts";
-import { willGapTriggerBackup, isUnscheduled } from "../backup-schedule.ts";
-import type { ClusterState } from "../state.ts";
+import { archiveFailure, archiveGap, archiveSummary, findMissingBackup } from "../jobs/archive.ts";
+import { willGapTriggerBackup, isUnscheduled } from "../jobs/backup-schedule.ts";
+import type { ClusterState } from "../state/state.ts";
 import { verificationSummary, verificationWarnings } from "./verifications.ts";
 
 /**

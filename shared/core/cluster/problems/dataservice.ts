@@ -5,20 +5,20 @@ import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS } from "../../../domain/proble
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
-import { isReporting, isSilent, activePrimary, streamsFrom } from "../datasources.ts";
-import { isOutOfSpace } from "../disk-space.ts";
-import { unconfirmedMembers, isDeciding, isStandby } from "../identity/installation.ts";
-import { awaitedByStandby, describeStandby, unansweredHosts } from "../identity/standby.ts";
+import { isReporting, isSilent, activePrimary, streamsFrom } from "../members/datasources.ts";
+import { isOutOfSpace } from "../members/disk-space.ts";
+import { unconfirmedMembers, isDeciding, isStandby } from "../coordinators/installation.ts";
+import { awaitedByStandby, describeStandby, unansweredHosts } from "../coordinators/standby.ts";
 import { listRefusedAgents } from "../identity/refused-polls.ts";
-import { isReplicationStalled } from "../replication.ts";
+import { isReplicationStalled } from "../members/replication.ts";
 import { bootstrapView } from "../requests/bootstrap-commands.ts";
 import { bootstrapFacts } from "../failover/bootstrap.ts";
-import { hasSeveralDomains } from "../gtid-domains.ts";
-import type { ClusterState } from "../state.ts";
+import { hasSeveralDomains } from "../members/gtid-domains.ts";
+import type { ClusterState } from "../state/state.ts";
 import { isHanging } from "./server.ts";
 import { areCommitsLocal } from "../durability/default.ts";
 import { getAckWaitMs, isDegrading, isPaused, mayJoinSet } from "../durability/degrade.ts";
-import { matchesSyncSite } from "../durability/placement.ts";
+import { matchesSyncSite } from "../members/placement.ts";
 import { PROCESS_NAMES } from "../../../domain/processes.ts";
 
 /**

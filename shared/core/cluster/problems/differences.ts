@@ -3,8 +3,8 @@ import { type Difference, formatDifference } from "../../../domain/differences.t
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { DIFFERENCE_PROBLEMS } from "../../../domain/problems/differences.ts";
-import { collationProblems } from "../collations.ts";
-import { isReporting, activePrimary } from "../datasources.ts";
+import { collationProblems } from "../defects/collations.ts";
+import { isReporting, activePrimary } from "../members/datasources.ts";
 import {
   differencesFor,
   isTransientDifference,
@@ -15,9 +15,9 @@ import {
   owesProfile,
   profileWaitMs,
   unintendedDifferences,
-} from "../profiles.ts";
-import { lastPrimary } from "../sites.ts";
-import type { ClusterState } from "../state.ts";
+} from "../members/profiles.ts";
+import { lastPrimary } from "../members/sites.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /** A problem shows the values of this many differences, and the names of all. */
 const MAX_SHOWN = 4;

@@ -6,10 +6,10 @@ import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
-import { activePrimary } from "../datasources.ts";
-import { buildForecast, computeOutlook } from "../outlook.ts";
-import { mayWin } from "../sites.ts";
-import type { ClusterState } from "../state.ts";
+import { activePrimary } from "../members/datasources.ts";
+import { buildForecast, computeOutlook } from "./outlook.ts";
+import { mayWin } from "../members/sites.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /**
  * Returns the first thing that would block a failover, and also the policy if it is not AUTOMATIC. Returns nothing

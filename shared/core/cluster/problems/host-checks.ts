@@ -2,9 +2,9 @@
 import { formatDurationInWholeUnits } from "../../../domain/durations.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { isReporting } from "../datasources.ts";
+import { isReporting } from "../members/datasources.ts";
 import { computeCheckBasis, CHECK_EVERY_MS, isTooBusyForCheck } from "../jobs/checks.ts";
-import type { ClusterState } from "../state.ts";
+import type { ClusterState } from "../state/state.ts";
 import { type Problem, joinWithAnd, buildProblem } from "../../../domain/problems/declare.ts";
 import { FAILOVER_RISKS, type StaleCheckFacts } from "../../../domain/problems/dataservice.ts";
 

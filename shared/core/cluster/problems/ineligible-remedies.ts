@@ -1,6 +1,6 @@
 /** The remedy for each reason why a member cannot be elected. */
 import type { MemberName } from "../../../domain/names.ts";
-import type { Ineligible } from "../events.ts";
+import type { Ineligible } from "../state/events.ts";
 import { duplicateAgentRemedy } from "../../../domain/problems/members.ts";
 
 const NO_REMEDY_NEEDED = (): string => "";

@@ -23,18 +23,18 @@ import {
   activePrimary,
   streamsFrom,
   hasEmptyDataDirectory,
-} from "../datasources.ts";
-import { getMemberEngine, getEngineFacts } from "../engines.ts";
-import { findErrantTransactions, isOwnWriteUnknown } from "../errant.ts";
-import type { RecoverFailure } from "../events.ts";
+} from "../members/datasources.ts";
+import { getMemberEngine, getEngineFacts } from "../members/engines.ts";
+import { findErrantTransactions, isOwnWriteUnknown } from "../members/errant.ts";
+import type { RecoverFailure } from "../state/events.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { isLogReset } from "../identity/lost-log.ts";
 import { describeInstall } from "../identity/other-engine.ts";
 import { listRefusedAgents } from "../identity/refused-polls.ts";
-import { findRunningCopy } from "../operations/copies.ts";
+import { findRunningCopy } from "../members/copies.ts";
 import { isKeptOut, knownRebuildBlocker, pauseLeftMs } from "../operations/rejoin.ts";
-import { hasReplayFailed } from "../replication.ts";
-import type { ClusterState, MemberRecord } from "../state.ts";
+import { hasReplayFailed } from "../members/replication.ts";
+import type { ClusterState, MemberRecord } from "../state/state.ts";
 
 /** After this many failed starts, the operator is told that the server does not stay up. */
 const FAILED_STARTS_TO_REPORT = 2;

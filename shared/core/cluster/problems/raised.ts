@@ -7,11 +7,11 @@ import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { FAILOVER_FORECASTS } from "../../../domain/problems/dataservice.ts";
 import { isOutage, type Problem, SEVERITIES, type Severity } from "../../../domain/problems/declare.ts";
-import { isReporting, activePrimary } from "../datasources.ts";
-import { recentMs } from "../replication.ts";
-import type { ClusterState } from "../state.ts";
+import { isReporting, activePrimary } from "../members/datasources.ts";
+import { recentMs } from "../members/replication.ts";
+import type { ClusterState } from "../state/state.ts";
 import { installationProblem, isolationProblem } from "./dataservice.ts";
-import { asIfManaged } from "../watch/observed.ts";
+import { asIfManaged } from "../members/watched.ts";
 
 /**
  * How long a problem must last to be raised. A normal failover, switch or server restart takes less, and so raises no

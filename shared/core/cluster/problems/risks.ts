@@ -1,12 +1,12 @@
 /** Detects risks: conditions that do no harm while the primary serves, but would hurt a failover. */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs, findConflicts } from "../../../domain/settings.ts";
-import { isReporting, activePrimary } from "../datasources.ts";
+import { isReporting, activePrimary } from "../members/datasources.ts";
 import { buildCandidates, eligibleMembers } from "../failover/candidates.ts";
 import { promisedUntil } from "../lease/promises.ts";
-import type { ClusterState } from "../state.ts";
+import type { ClusterState } from "../state/state.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
-import { getEngineFacts } from "../engines.ts";
+import { getEngineFacts } from "../members/engines.ts";
 import { FAILOVER_RISKS } from "../../../domain/problems/dataservice.ts";
 
 const MAX_CLOCK_SKEW_MS = 2_000;

@@ -2,10 +2,10 @@
 import type { HostName, MemberName, SiteName } from "../../../domain/names.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
-import { activePrimary } from "../datasources.ts";
-import { matchesSyncSite } from "../durability/placement.ts";
-import { lastPrimary, listSiteMembers, getSite, listSites } from "../sites.ts";
-import type { ClusterState } from "../state.ts";
+import { activePrimary } from "../members/datasources.ts";
+import { matchesSyncSite } from "../members/placement.ts";
+import { lastPrimary, listSiteMembers, getSite, listSites } from "../members/sites.ts";
+import type { ClusterState } from "../state/state.ts";
 
 export interface SiteView {
   name: SiteName;

@@ -2,11 +2,11 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { STREAM_PROBLEMS } from "../../../domain/problems/streams.ts";
-import { isReporting, activePrimary } from "../datasources.ts";
-import { listRefusedMembers } from "../reach.ts";
-import { refusedStreamsProblem } from "../refused-streams.ts";
-import { isWaitingForDelay, dataAgeMs, isPrimaryServing } from "../replication.ts";
-import type { ClusterState, MemberRecord } from "../state.ts";
+import { isReporting, activePrimary } from "../members/datasources.ts";
+import { listRefusedMembers } from "../members/reach.ts";
+import { refusedStreamsProblem } from "../defects/refused-streams.ts";
+import { isWaitingForDelay, dataAgeMs, isPrimaryServing } from "../members/replication.ts";
+import type { ClusterState, MemberRecord } from "../state/state.ts";
 
 const BEHIND_MS = 60_000;
 

@@ -14,10 +14,10 @@ import {
   unknownOutageRow,
 } from "../../../domain/problems/primary.ts";
 import { getLossLimit } from "../../../domain/settings.ts";
-import { isReporting } from "../datasources.ts";
+import { isReporting } from "../members/datasources.ts";
 import { mayHaveReleasedCommits } from "../durability/degrade.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
-import { getMemberEngine } from "../engines.ts";
+import { getMemberEngine } from "../members/engines.ts";
 import { startingOldPrimary } from "../failover/slow-candidates.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
 import {
@@ -34,15 +34,15 @@ import { buildLossFacts } from "../failover/loss.ts";
 import { listAwaitedMembers } from "../failover/outage.ts";
 import { canFetchTail } from "../failover/salvage.ts";
 import { findBlockedWinner } from "../failover/unpromotable.ts";
-import { hasSeveralDomains } from "../gtid-domains.ts";
+import { hasSeveralDomains } from "../members/gtid-domains.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { needsPromises } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
-import type { ClusterState, PhaseOf } from "../state.ts";
-import { isInActiveSite, lastPrimary, getSite, listSites } from "../sites.ts";
-import { countUnlogged } from "../unlogged.ts";
+import type { ClusterState, PhaseOf } from "../state/state.ts";
+import { isInActiveSite, lastPrimary, getSite, listSites } from "../members/sites.ts";
+import { countUnlogged } from "../members/unlogged.ts";
 import { findWait } from "./awaited.ts";
 
 /**

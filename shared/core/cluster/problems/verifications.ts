@@ -5,7 +5,7 @@ import { type Problem, buildProblem } from "../../../domain/problems/declare.ts"
 import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
 import { lastGoodJob, getJobRecords, runningJob, wasCancelled } from "../jobs/records.ts";
 import { provesBackupBad } from "../jobs/verifications.ts";
-import type { ClusterState } from "../state.ts";
+import type { ClusterState } from "../state/state.ts";
 
 /** How late a verification may be before that is a problem. It may have to wait for a backup or a failover. */
 const GRACE_MS = 3_600_000;

@@ -32,13 +32,19 @@ import { shouldFollowEarly } from "../failover/early-follow.ts";
 import { hasCompleteLog } from "../failover/final-log.ts";
 import { isReceivingRest, STOP_TIMEOUT_MS } from "../failover/handover.ts";
 import { mustInquireEarly } from "../failover/inquiry.ts";
-import { hasDiverged, isRejoinPlanned, isStoppedByHost, activePrimary, staysFrozen } from "../datasources.ts";
+import { hasDiverged, isRejoinPlanned, isStoppedByHost, activePrimary, staysFrozen } from "../members/datasources.ts";
 import { isRemovalConfirmed } from "../lease/electorate.ts";
 import { mustStayStopped, mustWaitForOldRoutes } from "../failover/old-routes.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
-import { isWaitingForDelay } from "../replication.ts";
-import type { AbortCode } from "../events.ts";
-import { UPSTREAM_CHECK_TIMEOUT_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
+import { isWaitingForDelay } from "../members/replication.ts";
+import type { AbortCode } from "../state/events.ts";
+import {
+  UPSTREAM_CHECK_TIMEOUT_MS,
+  type PhaseOf,
+  type RecoverPlan,
+  type Salvage,
+  type SwitchPlan,
+} from "../state/state.ts";
 import { mustCancelCopy } from "../operations/auto-rebuild.ts";
 import { withDemotion } from "../operations/demotion.ts";
 import { withStallLimit } from "../operations/drain-rounds.ts";
@@ -49,9 +55,9 @@ import { mayBeBusyWithSwitch, mayBePreparing } from "../operations/undo-switch.t
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { findLogProblem } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
-import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identity } from "../context.ts";
-import { mayWin } from "../sites.ts";
-import { isAdopting } from "../confirmations.ts";
+import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identity } from "../state/context.ts";
+import { mayWin } from "../members/sites.ts";
+import { isAdopting } from "../operations/confirmations.ts";
 import { isHeldByUpgrade } from "../upgrade/state.ts";
 
 /** A command is sent again after this long, if no poll has reported its receipt. */

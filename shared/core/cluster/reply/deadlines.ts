@@ -2,13 +2,13 @@
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { durabilityDeadline } from "../durability/change.ts";
 import { degradeDeadline } from "../durability/degrade.ts";
-import { isDeciding } from "../identity/installation.ts";
+import { isDeciding } from "../coordinators/installation.ts";
 import { recoveryDeadlines } from "../operations/recovery.ts";
-import type { ClusterState, MemberRecord } from "../state.ts";
+import type { ClusterState, MemberRecord } from "../state/state.ts";
 import { phaseDeadline } from "../failover/phases.ts";
 import { switchDeadlines } from "../operations/switchover.ts";
-import { silentSince } from "../silence.ts";
-import { confirmationDeadlines } from "../confirmations.ts";
+import { silentSince } from "../state/silence.ts";
+import { confirmationDeadlines } from "../operations/confirmations.ts";
 import { configDeadline } from "../config/steps.ts";
 import { adoptionDeadline } from "../watch/adoption.ts";
 

@@ -5,14 +5,14 @@
  */
 import type { Route } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { isSilent, activePrimary, streamsFrom } from "../datasources.ts";
+import { isSilent, activePrimary, streamsFrom } from "../members/datasources.ts";
 import { shouldFollowEarly } from "../failover/early-follow.ts";
 import { isDemoted } from "../operations/demotion.ts";
 import { isSavingSessions, unpreparedHosts } from "../operations/moving-sessions.ts";
 import { isAwaited, isSleepingTooLong } from "./poll-interval.ts";
-import type { WritersRoute, LiveHost } from "../state.ts";
-import type { StepContext } from "../context.ts";
-import { owesConfirmation } from "../confirmations.ts";
+import type { WritersRoute, LiveHost } from "../state/state.ts";
+import type { StepContext } from "../state/context.ts";
+import { owesConfirmation } from "../operations/confirmations.ts";
 
 /**
  * The hosts to nudge, other than `from`. `writersRoute` is the connectors' present route, or null if it is unknown.

@@ -10,14 +10,14 @@ import {
   isInRecovery,
 } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { listDefects } from "../defects.ts";
-import type { ClusterState, MemberRecord } from "../state.ts";
-import { isReporting, activePrimary, isSilent } from "../datasources.ts";
-import type { StepContext } from "../context.ts";
+import { listDefects } from "../defects/defects.ts";
+import type { ClusterState, MemberRecord } from "../state/state.ts";
+import { isReporting, activePrimary, isSilent } from "../members/datasources.ts";
+import type { StepContext } from "../state/context.ts";
 import { formatLsn, recordsEnd } from "../../../domain/position.ts";
 import { syncState } from "../durability/sync-sets.ts";
-import { dataAgeMs, isSlowToAnswer, isReplicationStalled } from "../replication.ts";
-import { areInDifferentSites } from "../sites.ts";
+import { dataAgeMs, isSlowToAnswer, isReplicationStalled } from "../members/replication.ts";
+import { areInDifferentSites } from "../members/sites.ts";
 
 /**
  * The instructions for a host's connector: whether to be online, which members to drain, and which to use only as a

@@ -1,7 +1,7 @@
 /** Operators' commands before a dataservice is bootstrapped, and the view of what blocks its bootstrap. */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { type ClusterResponse, type CommandOptions, refused, setAtOnce } from "../responses.ts";
+import { type ClusterResponse, type CommandOptions, refused, setAtOnce } from "../state/responses.ts";
 import {
   forgetReports,
   hasDuplicateAgent,
@@ -9,10 +9,10 @@ import {
   resolveDuplicate,
 } from "../identity/duplicate-agents.ts";
 import { bootstrapFacts, evaluateBootstrap } from "../failover/bootstrap.ts";
-import type { BootstrapBlocker } from "../events.ts";
-import type { ClusterState, OperatorRequest, PhaseOf } from "../state.ts";
-import { type StepContext, emit, setIdentity, setMember, setPhase, setState } from "../context.ts";
-import { findOwnDurability } from "../own-durability.ts";
+import type { BootstrapBlocker } from "../state/events.ts";
+import type { ClusterState, OperatorRequest, PhaseOf } from "../state/state.ts";
+import { type StepContext, emit, setIdentity, setMember, setPhase, setState } from "../state/context.ts";
+import { findOwnDurability } from "../members/own-durability.ts";
 import { planDurability } from "../watch/adoption.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 

@@ -1,14 +1,14 @@
 /** The operator's command to cancel the operation under way. */
-import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
-import { activePrimary } from "../datasources.ts";
+import { type ClusterResponse, refuseNoPrimary, refused } from "../state/responses.ts";
+import { activePrimary } from "../members/datasources.ts";
 import { abortElection } from "../failover/abort.ts";
 import { startingOldPrimary } from "../failover/slow-candidates.ts";
-import { unattendedCopy } from "../operations/copies.ts";
+import { unattendedCopy } from "../members/copies.ts";
 import { cancelRecovery } from "../operations/recovery.ts";
 import { postponeRejoin } from "../operations/rejoin.ts";
 import { isUndoable, rollBack } from "../operations/switchover.ts";
-import { type StepContext, beginOperation, emit, endOperation, nextOp, setPlan } from "../context.ts";
-import type { ClusterState } from "../state.ts";
+import { type StepContext, beginOperation, emit, endOperation, nextOp, setPlan } from "../state/context.ts";
+import type { ClusterState } from "../state/state.ts";
 
 interface CancelCommandOptions {
   by: string;

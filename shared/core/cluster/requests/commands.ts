@@ -10,7 +10,7 @@ import {
   refuseOperationUnderWay,
   refuseUnknownMember,
   refuseEndlessLease,
-} from "../responses.ts";
+} from "../state/responses.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
 import {
   presentCandidates,
@@ -21,11 +21,11 @@ import {
 } from "../failover/candidates.ts";
 import { emitPositions } from "../failover/winner.ts";
 import { handleDatasourceCommand } from "./datasource-commands.ts";
-import { isReporting, isReignChanging, isStoppedByHost, activePrimary } from "../datasources.ts";
+import { isReporting, isReignChanging, isStoppedByHost, activePrimary } from "../members/datasources.ts";
 import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
 import { handleBeforeBootstrap } from "./bootstrap-commands.ts";
-import { isDeciding, refuseNotDeciding, restoreDuringTakeover, takeOver } from "../identity/installation.ts";
+import { isDeciding, refuseNotDeciding, restoreDuringTakeover, takeOver } from "../coordinators/installation.ts";
 import { describeLoss, describeMissingCommits } from "../../../domain/problems/missing-commits.ts";
 import { describeMissingAcknowledgers } from "../../../domain/problems/primary.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
@@ -34,7 +34,7 @@ import { canFetchTail } from "../failover/salvage.ts";
 import { needsPromises } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
-import { isMemberUnreachable } from "../reach.ts";
+import { isMemberUnreachable } from "../members/reach.ts";
 import { cancelOperation } from "./cancel-command.ts";
 import { provision } from "./provision-command.ts";
 import { recoverAll } from "./recovery-commands.ts";
@@ -42,11 +42,11 @@ import { startReplicator, stopReplicator } from "./replicator-commands.ts";
 import { restartAll } from "./restart-commands.ts";
 import { coordinatorRestored } from "../failover/restored-coordinator.ts";
 import { yieldToOperator } from "../operations/rejoin.ts";
-import { isRestoring } from "../voucher.ts";
-import type { OperatorRequest, PhaseOf } from "../state.ts";
+import { isRestoring } from "../state/voucher.ts";
+import type { OperatorRequest, PhaseOf } from "../state/state.ts";
 import { assertReignOver, retryElection } from "../failover/no-primary.ts";
-import { type StepContext, emit, beginOperation, endOperation, endPlan, member, nextOp } from "../context.ts";
-import { mayWin, listSiteMembers, nearestTargets, getSite, listSites } from "../sites.ts";
+import { type StepContext, emit, beginOperation, endOperation, endPlan, member, nextOp } from "../state/context.ts";
+import { mayWin, listSiteMembers, nearestTargets, getSite, listSites } from "../members/sites.ts";
 import {
   type FailoverRequest,
   failoverToSite,
@@ -56,13 +56,13 @@ import {
   requestedSite,
   pickSiteFields,
 } from "./site-failover.ts";
-import { setAndConfirm } from "../confirmations.ts";
-import { hasSeveralDomains, findDomainMismatch } from "../gtid-domains.ts";
-import { countUnlogged } from "../unlogged.ts";
+import { setAndConfirm } from "../operations/confirmations.ts";
+import { hasSeveralDomains, findDomainMismatch } from "../members/gtid-domains.ts";
+import { countUnlogged } from "../members/unlogged.ts";
 import { cancelConfig, changeConfig, refuseDuringConfig } from "../config/requests.ts";
 import { withMildestDefects } from "../operations/alike-target.ts";
 import { adopt, planDurability } from "../watch/adoption.ts";
-import { isWatched } from "../watch/observed.ts";
+import { isWatched } from "../members/watched.ts";
 import { cancelUpgrade, handleUpgradeRequest, refuseDuringUpgrade } from "../upgrade/requests.ts";
 import { yieldUpgrade } from "../upgrade/steps.ts";
 

@@ -7,8 +7,8 @@ import {
   refused,
   setAtOnce,
   refuseEndlessLease,
-} from "../responses.ts";
-import { isReporting, activePrimary, streamsFrom } from "../datasources.ts";
+} from "../state/responses.ts";
+import { isReporting, activePrimary, streamsFrom } from "../members/datasources.ts";
 import { EXCLUSIONS } from "../failover/causes.ts";
 import { excludeMember } from "../failover/old-primary.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
@@ -16,10 +16,19 @@ import { endExclusion, recoverOne, beginReopening } from "./recovery-commands.ts
 import { restartOne } from "./restart-commands.ts";
 import { acknowledgeLostWrites } from "../operations/lost-writes.ts";
 import { acceptUpgraded } from "./upgraded-command.ts";
-import type { DatasourceRequest, MemberRecord, OperationRecord, OperatorRequest, PhaseOf } from "../state.ts";
+import type { DatasourceRequest, MemberRecord, OperationRecord, OperatorRequest, PhaseOf } from "../state/state.ts";
 import { assertReignOver } from "../failover/no-primary.ts";
-import { type StepContext, emit, beginOperation, member, nextOp, setMember, setPhase, setState } from "../context.ts";
-import { setAndConfirm } from "../confirmations.ts";
+import {
+  type StepContext,
+  emit,
+  beginOperation,
+  member,
+  nextOp,
+  setMember,
+  setPhase,
+  setState,
+} from "../state/context.ts";
+import { setAndConfirm } from "../operations/confirmations.ts";
 
 export function handleDatasourceCommand(
   ctx: StepContext,

@@ -3,13 +3,13 @@
  * down.
  */
 import type { MemberName } from "../../../domain/names.ts";
-import type { StepContext } from "../context.ts";
-import { isReignChanging, isStoppedByHost, activePrimary } from "../datasources.ts";
-import { isDeciding } from "../identity/installation.ts";
+import type { StepContext } from "../state/context.ts";
+import { isReignChanging, isStoppedByHost, activePrimary } from "../members/datasources.ts";
+import { isDeciding } from "../coordinators/installation.ts";
 import { yieldToOperator } from "../operations/rejoin.ts";
 import { bestTarget } from "../operations/switchover.ts";
-import type { ClusterState } from "../state.ts";
-import { isRestoring } from "../voucher.ts";
+import type { ClusterState } from "../state/state.ts";
+import { isRestoring } from "../state/voucher.ts";
 import { handleRequest } from "./commands.ts";
 
 /**

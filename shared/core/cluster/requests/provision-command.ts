@@ -1,18 +1,27 @@
 /** The operator's commands to rebuild a member's data directory, from another member or from a backup. */
 import type { MemberName } from "../../../domain/names.ts";
-import { getEngineFacts } from "../engines.ts";
-import { type ClusterResponse, type CommandOptions, refuseNoPrimary, refused } from "../responses.ts";
-import { isReporting, isUsableReplica, activePrimary } from "../datasources.ts";
-import { listDefects } from "../defects.ts";
+import { getEngineFacts } from "../members/engines.ts";
+import { type ClusterResponse, type CommandOptions, refuseNoPrimary, refused } from "../state/responses.ts";
+import { isReporting, isUsableReplica, activePrimary } from "../members/datasources.ts";
+import { listDefects } from "../defects/defects.ts";
 import { refuseIfAcknowledgerNeeded } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
-import { findRunningCopy } from "../operations/copies.ts";
+import { findRunningCopy } from "../members/copies.ts";
 import { recordLostWrites, divergedLog } from "../operations/lost-writes.ts";
 import { CANNOT_RESTORE } from "../operations/recovery.ts";
-import { dataAgeMs } from "../replication.ts";
-import type { ClusterState, OperatorRequest } from "../state.ts";
-import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
-import { areInDifferentSites } from "../sites.ts";
+import { dataAgeMs } from "../members/replication.ts";
+import type { ClusterState, OperatorRequest } from "../state/state.ts";
+import {
+  type StepContext,
+  beginOperation,
+  emit,
+  member,
+  nextOp,
+  setIdentity,
+  setPlan,
+  setState,
+} from "../state/context.ts";
+import { areInDifferentSites } from "../members/sites.ts";
 import { getJobRecords } from "../jobs/records.ts";
 import { isDataMissing, refuseInPlace, refuseMissingData } from "./recovery-commands.ts";
 

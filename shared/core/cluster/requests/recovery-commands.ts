@@ -1,12 +1,12 @@
 /** Operators' commands to recover members. */
 import type { MemberName } from "../../../domain/names.ts";
-import { type ClusterResponse, type CommandOptions, refused } from "../responses.ts";
-import { isReporting, isReplicating, isStoppedByHost, activePrimary, streamsFrom } from "../datasources.ts";
+import { type ClusterResponse, type CommandOptions, refused } from "../state/responses.ts";
+import { isReporting, isReplicating, isStoppedByHost, activePrimary, streamsFrom } from "../members/datasources.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { hasDuplicateAgent, refusedAsDuplicate, resolveDuplicate } from "../identity/duplicate-agents.ts";
 import { emitRecoveryBegun } from "../operations/recovery.ts";
-import { hasReplayFailed } from "../replication.ts";
-import type { MemberRecord, PhaseOf, RecoverPlan } from "../state.ts";
+import { hasReplayFailed } from "../members/replication.ts";
+import type { MemberRecord, PhaseOf, RecoverPlan } from "../state/state.ts";
 import { assertReignOver, retryElection } from "../failover/no-primary.ts";
 import {
   type StepContext,
@@ -18,7 +18,7 @@ import {
   setIdentity,
   setPlan,
   setState,
-} from "../context.ts";
+} from "../state/context.ts";
 
 /**
  * Handles `recover`: brings back every member that is out of service, one after the other. Without a primary it can

@@ -4,11 +4,11 @@
  */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { emit, member, setMember, type StepContext } from "../context.ts";
-import { hasDiverged, isReporting, activePrimary, streamsFrom } from "../datasources.ts";
+import { emit, member, setMember, type StepContext } from "../state/context.ts";
+import { hasDiverged, isReporting, activePrimary, streamsFrom } from "../members/datasources.ts";
 import { refuseIfAcknowledgerNeeded } from "../durability/too-few.ts";
-import { type ClusterResponse, type CommandOptions, refuseNoPrimary, refused, setAtOnce } from "../responses.ts";
-import { setAndConfirm } from "../confirmations.ts";
+import { type ClusterResponse, type CommandOptions, refuseNoPrimary, refused, setAtOnce } from "../state/responses.ts";
+import { setAndConfirm } from "../operations/confirmations.ts";
 
 /**
  * Handles `replicator M offline`. It needs force if too few replicas would be left to acknowledge synchronous commits.

@@ -7,9 +7,9 @@ import type { MemberName, SiteName } from "../../../domain/names.ts";
 import { toLogAmount } from "../../../domain/position.ts";
 import { joinWithAnd } from "../../../domain/problems/declare.ts";
 import { describeLoss } from "../../../domain/problems/missing-commits.ts";
-import { emit, type StepContext } from "../context.ts";
-import { isReporting } from "../datasources.ts";
-import { mayBeOutdated } from "../durability/missing-commits.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import { isReporting } from "../members/datasources.ts";
+import { mayBeOutdated } from "../failover/missing-commits.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { abortElection } from "../failover/abort.ts";
 import {
@@ -23,9 +23,9 @@ import { buildLossFacts, possibleLoss } from "../failover/loss.ts";
 import { updateElectorate } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
-import { type ClusterResponse, refused } from "../responses.ts";
-import { isInActiveSite, lastPrimary, mayWin, listSiteMembers, getSite, listSites } from "../sites.ts";
-import type { OperatorRequest, PhaseOf } from "../state.ts";
+import { type ClusterResponse, refused } from "../state/responses.ts";
+import { isInActiveSite, lastPrimary, mayWin, listSiteMembers, getSite, listSites } from "../members/sites.ts";
+import type { OperatorRequest, PhaseOf } from "../state/state.ts";
 
 export type FailoverRequest = Extract<OperatorRequest, { kind: "failover" }>;
 

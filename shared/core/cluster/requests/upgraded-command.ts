@@ -5,10 +5,10 @@
 import { UPGRADE_UNFINISHED } from "../../../domain/engines.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import { parseLsn, type Position } from "../../../domain/position.ts";
-import { type ClusterResponse, refused } from "../responses.ts";
+import { type ClusterResponse, refused } from "../state/responses.ts";
 import { listRefusedAgents } from "../identity/refused-polls.ts";
-import type { MemberRecord } from "../state.ts";
-import { type StepContext, emit, setState } from "../context.ts";
+import type { MemberRecord } from "../state/state.ts";
+import { type StepContext, emit, setState } from "../state/context.ts";
 import { adoptSystem } from "../identity/system.ts";
 import { beginReopening } from "./recovery-commands.ts";
 

@@ -1,6 +1,6 @@
 /** Where the switch of an upgrade leaves its usual way. */
-import type { StepContext } from "../context.ts";
-import type { SwitchPlan } from "../state.ts";
+import type { StepContext } from "../state/context.ts";
+import type { SwitchPlan } from "../state/state.ts";
 import { orderJob, setUpgrade, tell } from "./record.ts";
 
 /**

@@ -8,11 +8,11 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { parseUpgradeOrder } from "../../../domain/upgrade.ts";
-import { beginOperation, member, nextOp, setMember, setPlan, setState, type StepContext } from "../context.ts";
-import { activePrimary, isReporting, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
+import { beginOperation, member, nextOp, setMember, setPlan, setState, type StepContext } from "../state/context.ts";
+import { activePrimary, isReporting, isSilent, isStoppedByHost, streamsFrom } from "../members/datasources.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { emitRecoveryBegun } from "../operations/recovery.ts";
-import type { RecoverPlan, UpgradeTurn } from "../state.ts";
+import type { RecoverPlan, UpgradeTurn } from "../state/state.ts";
 import { getUpgrade, orderJob, setUpgrade, takeResult, tell } from "./record.ts";
 
 /** A job fails if its agent is restarted, so each is tried this often. */

@@ -7,10 +7,10 @@ import {
   type UpgradeFailure,
   type UpgradeJob,
 } from "../../../domain/upgrade.ts";
-import { emit, type StepContext } from "../context.ts";
-import { activePrimary } from "../datasources.ts";
+import { emit, type StepContext } from "../state/context.ts";
+import { activePrimary } from "../members/datasources.ts";
 import type { JobHandler } from "../jobs/kind.ts";
-import type { ClusterState, Upgrade } from "../state.ts";
+import type { ClusterState, Upgrade } from "../state/state.ts";
 
 export function getUpgrade({ durable: { upgrade } }: ClusterState): Upgrade {
   if (!upgrade) throw new Error("no upgrade is stored");

@@ -8,11 +8,11 @@ import {
   setMember,
   setState,
   type StepContext,
-} from "../context.ts";
-import { activePrimary, isReporting, streamsFrom } from "../datasources.ts";
+} from "../state/context.ts";
+import { activePrimary, isReporting, streamsFrom } from "../members/datasources.ts";
 import { bestTarget } from "../operations/switchover.ts";
-import { type ClusterResponse, refused, refuseNoPrimary } from "../responses.ts";
-import type { OperationRecord, OperatorRequest, Upgrade } from "../state.ts";
+import { type ClusterResponse, refused, refuseNoPrimary } from "../state/responses.ts";
+import type { OperationRecord, OperatorRequest, Upgrade } from "../state/state.ts";
 import { getUpgrade, orderJob, setUpgrade, tell } from "./record.ts";
 import { canCancelUpgrade, isHeldByUpgrade } from "./state.ts";
 import { adoptSystem } from "../identity/system.ts";

@@ -1,7 +1,7 @@
 /** What is stored about a major upgrade, and what follows from it for the rest of the coordinator. Spec: UPGRADE-2 */
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import type { ClusterState, Upgrade, UpgradeStep } from "../state.ts";
+import type { ClusterState, Upgrade, UpgradeStep } from "../state/state.ts";
 
 /** The pause may take twice its forecast and this much more, before the upgrade is undone. */
 const PAUSE_MARGIN_MS = 30_000;

@@ -13,8 +13,8 @@ import { isInRecovery, type Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
 import type { UpgradeFailure } from "../../../domain/upgrade.ts";
-import { beginOperation, endPlan, nextOp, setMember, setState, type StepContext } from "../context.ts";
-import { activePrimary, isReporting, isSilent } from "../datasources.ts";
+import { beginOperation, endPlan, nextOp, setMember, setState, type StepContext } from "../state/context.ts";
+import { activePrimary, isReporting, isSilent } from "../members/datasources.ts";
 import { buildCandidates, chooseMostAdvanced, whyIneligible } from "../failover/candidates.ts";
 import { beginReign } from "../failover/winner.ts";
 import { getBackups, runningJob } from "../jobs/records.ts";
@@ -28,7 +28,7 @@ import {
   isUndoable,
   rollBack,
 } from "../operations/switchover.ts";
-import type { PhaseOf, Upgrade } from "../state.ts";
+import type { PhaseOf, Upgrade } from "../state/state.ts";
 import { advanceMembers } from "./members.ts";
 import { endUpgradeOperation, forgetUpgrade, getUpgrade, orderJob, setUpgrade, takeResult, tell } from "./record.ts";
 import { isConverting, pauseLimitMs } from "./state.ts";

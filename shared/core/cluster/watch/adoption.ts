@@ -5,10 +5,10 @@
  *
  * "Offered" means that the primary's agent is told to take its server over. No server is touched until the last step,
  * and the adoption is withdrawn if the other manager moves anything. After that step the operation waits for the lease
- * and for the replicas (confirmations.ts). Spec: TRIAL-4, TRIAL-5
+ * and for the replicas (operations/confirmations.ts). Spec: TRIAL-4, TRIAL-5
  */
 import type { Problem } from "../../../domain/problems/declare.ts";
-import { startWaitingForHosts, confirmationTimeoutMs } from "../confirmations.ts";
+import { startWaitingForHosts, confirmationTimeoutMs } from "../operations/confirmations.ts";
 import {
   beginOperation,
   emit,
@@ -18,7 +18,7 @@ import {
   setPhase,
   setState,
   type StepContext,
-} from "../context.ts";
+} from "../state/context.ts";
 import { startEpoch } from "../failover/new-epoch.ts";
 import { parseNonceCounter } from "../identity/duplicate-agents.ts";
 import {
@@ -27,10 +27,10 @@ import {
   refused,
   setAtOnce,
   refuseOperationUnderWay,
-} from "../responses.ts";
-import type { ClusterState, PhaseOf, SyncPolicy } from "../state.ts";
+} from "../state/responses.ts";
+import type { ClusterState, PhaseOf, SyncPolicy } from "../state/state.ts";
 import { trackMembers, setWatch } from "./losses.ts";
-import { isWatched, observedPrimary } from "./observed.ts";
+import { isWatched, observedPrimary } from "../members/watched.ts";
 import { adoptionBlockers, unseenManagers } from "./blockers.ts";
 
 export function adopt(ctx: StepContext, { force, logRequest }: CommandOptions): ClusterResponse {

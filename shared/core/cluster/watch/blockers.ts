@@ -3,11 +3,11 @@ import type { MemberName } from "../../../domain/names.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 import { type Problem, buildProblem, withFullStop } from "../../../domain/problems/declare.ts";
 import { ADOPTION_PROBLEMS, WATCH_PROBLEMS } from "../../../domain/problems/watch.ts";
-import { hasReported, isReporting } from "../datasources.ts";
+import { hasReported, isReporting } from "../members/datasources.ts";
 import { bootstrapFacts, evaluateBootstrap } from "../failover/bootstrap.ts";
-import { recentMs } from "../replication.ts";
-import type { ClusterState, MemberRecord } from "../state.ts";
-import { asIfManaged, observedPrimary, findReplicationSource, writableMembers } from "./observed.ts";
+import { recentMs } from "../members/replication.ts";
+import type { ClusterState, MemberRecord } from "../state/state.ts";
+import { asIfManaged, observedPrimary, findReplicationSource, writableMembers } from "../members/watched.ts";
 
 /** Lists the problems of the observed servers. With `isStrict` it includes those that may be over in a moment. */
 export function observedProblems(state: ClusterState, { isStrict = false } = {}): Problem[] {

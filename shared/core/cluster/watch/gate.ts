@@ -3,11 +3,11 @@
  * interfere with the other manager. Spec: TRIAL-1
  */
 import type { HostChange } from "../../../domain/host-change.ts";
-import type { StepContext } from "../context.ts";
-import { type ClusterResponse, refused } from "../responses.ts";
-import type { ClusterEvent, ClusterState, OperatorRequest, RequestRefusal } from "../state.ts";
+import type { StepContext } from "../state/context.ts";
+import { type ClusterResponse, refused } from "../state/responses.ts";
+import type { ClusterEvent, ClusterState, OperatorRequest, RequestRefusal } from "../state/state.ts";
 import { designatePrimary, setWatch } from "./losses.ts";
-import { isWatched, writableMembers } from "./observed.ts";
+import { isWatched, writableMembers } from "../members/watched.ts";
 
 /** These commands are allowed, because they change only what the coordinator stores. */
 const COMMANDS: ReadonlySet<OperatorRequest["kind"]> = new Set([

@@ -14,8 +14,16 @@ import {
   type WatchState,
   type WatchedLoss,
 } from "../../../domain/watch.ts";
-import { emit, newContext, setHost, setMember, setPhase, type StepContext, restartPhaseTimer } from "../context.ts";
-import { isReporting, activePrimary, recordReports } from "../datasources.ts";
+import {
+  emit,
+  newContext,
+  setHost,
+  setMember,
+  setPhase,
+  type StepContext,
+  restartPhaseTimer,
+} from "../state/context.ts";
+import { isReporting, activePrimary, recordReports } from "../members/datasources.ts";
 import {
   buildCandidates,
   chooseMostAdvanced,
@@ -25,10 +33,10 @@ import {
 } from "../failover/candidates.ts";
 import { isBeyondLimit, measureLostLog } from "../failover/loss.ts";
 import { whyPolicyForbidsElection } from "../failover/policy.ts";
-import { recordReplay, recentMs } from "../replication.ts";
-import { silentSince } from "../silence.ts";
-import type { ClusterState } from "../state.ts";
-import { asIfManaged, buildStateKey, writableMembers } from "./observed.ts";
+import { recordReplay, recentMs } from "../members/replication.ts";
+import { silentSince } from "../state/silence.ts";
+import type { ClusterState } from "../state/state.ts";
+import { asIfManaged, buildStateKey, writableMembers } from "../members/watched.ts";
 
 export function setWatch(ctx: StepContext, change: Partial<WatchState>): void {
   const { watch } = ctx.durable;

@@ -4,10 +4,10 @@
  * Spec: SYNC-9
  */
 import { describe, expect, test } from "vitest";
-import { newLiveState, type SyncPolicy } from "#shared/core/cluster/state.ts";
+import { newLiveState, type SyncPolicy } from "#shared/core/cluster/state/state.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { renderTranscript } from "#shared/protocol/transcript.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { isProtected, missingQuorums } from "#shared/core/cluster/durability/sync-sets.ts";
 import {
   ask,

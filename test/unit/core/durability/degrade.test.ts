@@ -1,6 +1,6 @@
 /** With `degrade`, the primary's acknowledgements decide when commits stop waiting for a replica. */
 import { describe, expect, test } from "vitest";
-import type { SyncPolicy } from "#shared/core/cluster/state.ts";
+import type { SyncPolicy } from "#shared/core/cluster/state/state.ts";
 import { durabilityProblem } from "#shared/core/cluster/problems/dataservice.ts";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";

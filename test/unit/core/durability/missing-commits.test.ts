@@ -1,8 +1,8 @@
 /** A member that may lack acknowledged commits is promoted only by an operator who accepts their loss. Spec: SYNC-15 */
 import { describe, expect, test } from "vitest";
-import { computeOutlook } from "#shared/core/cluster/outlook.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import type { OperatorRequest } from "#shared/core/cluster/state.ts";
+import { computeOutlook } from "#shared/core/cluster/problems/outlook.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import type { OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import { type ProblemReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import {

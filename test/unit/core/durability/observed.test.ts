@@ -1,7 +1,7 @@
 /** Durability is claimed only while it is observed, and a gap in it is remembered until replicas hold its commits. */
 import { expect, test } from "vitest";
 import { isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { UNKNOWN_HEALTH, type Repair, type ServerHealth, type ProblemReport } from "#shared/domain/messages.ts";

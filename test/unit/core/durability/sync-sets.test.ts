@@ -31,7 +31,7 @@ import {
 import { restartCoordinator, live } from "../living.ts";
 import { endStreams, round, setsOf, synchronous, talk, outlastLease } from "../synchronous.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { newLiveState, type ClusterState } from "#shared/core/cluster/state.ts";
+import { newLiveState, type ClusterState } from "#shared/core/cluster/state/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { refusalOf, routeOf } from "../listening.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";

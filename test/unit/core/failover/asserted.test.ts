@@ -5,7 +5,7 @@
  * Spec: SYNC-7
  */
 import { describe, expect, test } from "vitest";
-import type { AbortCode } from "#shared/core/cluster/events.ts";
+import type { AbortCode } from "#shared/core/cluster/state/events.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answerInquiry,

@@ -1,6 +1,6 @@
 /** On a busy host everything takes longer than the default times. What is known to be at work is waited for, and nothing else. */
 import { describe, expect, test } from "vitest";
-import { recentMs } from "#shared/core/cluster/replication.ts";
+import { recentMs } from "#shared/core/cluster/members/replication.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,

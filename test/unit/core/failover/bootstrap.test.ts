@@ -17,7 +17,7 @@ import {
   type PollPatch,
   ask,
 } from "../builders.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { listen, reasonsOf } from "../listening.ts";
 
 const SERVING = { server: { phase: "observing", report: WRITABLE } } as const;

@@ -1,7 +1,7 @@
 /** A member whose promotion has failed before it wrote anything, as on a full disk, follows the next primary. */
 import { expect, test } from "vitest";
-import { hasDiverged } from "#shared/core/cluster/datasources.ts";
-import type { ClusterState } from "#shared/core/cluster/state.ts";
+import { hasDiverged } from "#shared/core/cluster/members/datasources.ts";
+import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import type { Position } from "#shared/domain/position.ts";
 import type { Reign } from "#shared/domain/reign.ts";
 import { poll, position, secondReign } from "../builders.ts";

@@ -1,6 +1,6 @@
 /** What becomes of a former primary when another member has taken over. Spec: STATE-4 */
 import { describe, expect, test } from "vitest";
-import { hasDiverged, activePrimary } from "#shared/core/cluster/datasources.ts";
+import { hasDiverged, activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { ask, IN_RECOVERY, runningCluster, setDurable, STOPPED, type Cluster } from "../builders.ts";
 import { listen, reasonsOf, refusalOf } from "../listening.ts";

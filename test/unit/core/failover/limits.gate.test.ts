@@ -1,6 +1,6 @@
 /** What a failover that nobody asked for may cost: bytes of the log, and how often. Spec: CHOOSE-6 */
 import { describe, expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { type Padding, UNKNOWN_HEALTH, type Command } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {

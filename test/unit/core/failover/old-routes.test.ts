@@ -1,8 +1,8 @@
 /** A connector that has missed the end of a reign must not find the old primary running beside its successor. Spec: READ-5 */
 import { describe, expect, test } from "vitest";
-import { newContext } from "#shared/core/cluster/context.ts";
+import { newContext } from "#shared/core/cluster/state/context.ts";
 import { mustStayStopped } from "#shared/core/cluster/failover/old-routes.ts";
-import { operationView } from "#shared/core/cluster/operation-view.ts";
+import { operationView } from "#shared/core/cluster/views/operation.ts";
 import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import { GivenRoutes } from "#shared/core/shell/given-routes.ts";
 import {

@@ -1,6 +1,6 @@
 /** A replica whose WAL continues beyond the new primary's fork. Spec: CHOOSE-9 */
 import { expect, test } from "vitest";
-import { hasDiverged, activePrimary } from "#shared/core/cluster/datasources.ts";
+import { hasDiverged, activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { runningCluster } from "../builders.ts";
 import { further, killServer, live, say, serverOf } from "../living.ts";
 

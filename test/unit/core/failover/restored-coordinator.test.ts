@@ -1,9 +1,9 @@
 /** A coordinator whose storage was restored to the past, or lost: what it does until everybody has reported, and after. */
 import { describe, expect, test } from "vitest";
-import type { ClusterState, DurableState } from "#shared/core/cluster/state.ts";
-import { bootstrapState, newLiveState } from "#shared/core/cluster/state.ts";
-import { buildVoucher } from "#shared/core/cluster/voucher.ts";
-import { DEFAULT_SYNC_POLICY } from "#shared/core/cluster/state.ts";
+import type { ClusterState, DurableState } from "#shared/core/cluster/state/state.ts";
+import { bootstrapState, newLiveState } from "#shared/core/cluster/state/state.ts";
+import { buildVoucher } from "#shared/core/cluster/state/voucher.ts";
+import { DEFAULT_SYNC_POLICY } from "#shared/core/cluster/state/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { serializeVoucher } from "#shared/domain/voucher.ts";
 import {

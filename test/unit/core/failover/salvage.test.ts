@@ -1,6 +1,6 @@
 /** The end of a dead primary's log: who fetches it, how long that is waited for, and what is said of it. */
 import { describe, expect, test } from "vitest";
-import type { ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterStep } from "#shared/core/cluster/state/state.ts";
 import { type Command, type LogPoint, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";

@@ -1,6 +1,6 @@
 /** A primary whose disk hangs: its agent's own commit goes unanswered. Spec: FENCE-2 */
 import { expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { UNKNOWN_HEALTH, type ServerHealth } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import { ask, phaseOf, runningCluster, type Cluster, setDurable } from "../builders.ts";

@@ -1,7 +1,7 @@
 /** Courses of a failover that were once wrong, each as short as it can be told. */
 import { describe, expect, test } from "vitest";
 import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
-import { newLiveState } from "#shared/core/cluster/state.ts";
+import { newLiveState } from "#shared/core/cluster/state/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answerInquiry,

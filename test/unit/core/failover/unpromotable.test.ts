@@ -1,9 +1,9 @@
 /** A member that cannot be promoted is not forecast and not tried in a loop, and its log counts. Spec: DEFECT-6 */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { type Command, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import {
   ask,

@@ -1,6 +1,6 @@
 /** What a synchronous failover need not wait for. */
 import { describe, expect, test } from "vitest";
-import type { ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterStep } from "#shared/core/cluster/state/state.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { positionNumber } from "#shared/domain/position.ts";
 import {

@@ -1,6 +1,6 @@
 /** Who may not speak for a host: refused with a code, and the state after it is the very same. */
 import { describe, expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
 import {

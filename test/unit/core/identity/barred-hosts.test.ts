@@ -1,7 +1,7 @@
 /** Hosts whose last token was revoked, or that were removed. Spec: TOKEN-5 */
 import { expect, test } from "vitest";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import {
   ask,
   type Cluster,

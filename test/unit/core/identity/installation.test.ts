@@ -1,12 +1,12 @@
 /** Copies of one coordinator, and members that are split between them. */
 import { describe, expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
-import { type ClusterStep, newLiveState } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
+import { type ClusterStep, newLiveState } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { parseVoucher, serializeVoucher } from "#shared/domain/voucher.ts";
-import { buildVoucher } from "#shared/core/cluster/voucher.ts";
+import { buildVoucher } from "#shared/core/cluster/state/voucher.ts";
 import {
   ask,
   type Cluster,

@@ -1,7 +1,7 @@
 /** A server of MariaDB or MySQL whose binary log was reset, or which was opened by hand. Spec: ID-14, FENCE-7 */
 import { describe, expect, test } from "vitest";
-import { hasDiverged, activePrimary } from "#shared/core/cluster/datasources.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { hasDiverged, activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
 import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";

@@ -1,10 +1,10 @@
 /** A coordinator and its standby. The same agents poll either of the two. */
 import { describe, expect, test } from "vitest";
-import { toStandbyCopy, mayCopy, describeStanding } from "#shared/core/cluster/identity/standby.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { toStandbyCopy, mayCopy, describeStanding } from "#shared/core/cluster/coordinators/standby.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { listRisks } from "#shared/core/cluster/problems/risks.ts";
-import { newLiveState } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { newLiveState } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import {

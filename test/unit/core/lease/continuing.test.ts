@@ -1,7 +1,7 @@
 /** An operator's order to continue without a member and without the coordinator. Spec: ALONE-9 */
 import { describe, expect, test } from "vitest";
 import { isElectable } from "#shared/core/cluster/lease/electorate.ts";
-import { buildVoucher } from "#shared/core/cluster/voucher.ts";
+import { buildVoucher } from "#shared/core/cluster/state/voucher.ts";
 import type { MemberDurable, MemberEvent, MemberStep } from "#shared/core/member/state.ts";
 import { serializeVoucher } from "#shared/domain/voucher.ts";
 import {

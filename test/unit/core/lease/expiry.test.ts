@@ -1,6 +1,6 @@
 /** `expired`: the whole wait has passed by the coordinator's own clock and by that of one agent that has run throughout. */
 import { describe, expect, test } from "vitest";
-import { newLiveState } from "#shared/core/cluster/state.ts";
+import { newLiveState } from "#shared/core/cluster/state/state.ts";
 import {
   clocksAt,
   createdCluster,

@@ -2,8 +2,8 @@
 import { describe, expect, test } from "vitest";
 import { isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
 import { isElectable } from "#shared/core/cluster/lease/electorate.ts";
-import { buildProblemList, NO_PROBLEM_CONTEXT } from "#shared/core/cluster/problem-list.ts";
-import { buildVoucher } from "#shared/core/cluster/voucher.ts";
+import { buildProblemList, NO_PROBLEM_CONTEXT } from "#shared/core/cluster/problems/problem-list.ts";
+import { buildVoucher } from "#shared/core/cluster/state/voucher.ts";
 import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import type { MemberDurable, MemberEffect } from "#shared/core/member/state.ts";
 import { buildAgentStatus } from "#shared/core/member/status.ts";

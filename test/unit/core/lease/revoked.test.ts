@@ -6,7 +6,7 @@
  * Spec: SYNC-6
  */
 import { expect, test } from "vitest";
-import type { OperatorRequest, RecoverPlan } from "#shared/core/cluster/state.ts";
+import type { OperatorRequest, RecoverPlan } from "#shared/core/cluster/state/state.ts";
 import { ask, frozenPatch, pass, phaseOf, poll, setDurable, type Cluster } from "../builders.ts";
 import { commandsIn, refusalOf } from "../listening.ts";
 import { round, synchronous, talk, outlastLease } from "../synchronous.ts";

@@ -1,10 +1,10 @@
 /** Rebuilds without an operator. */
 import { describe, expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { toStandbyCopy } from "#shared/core/cluster/identity/standby.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { toStandbyCopy } from "#shared/core/cluster/coordinators/standby.ts";
 import { buildAutomaticRebuild } from "#shared/core/cluster/operations/auto-rebuild.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import type { OperatorRequest } from "#shared/core/cluster/state.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import type { OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import { MAX_HELD_LOSSES, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { type Command, UNKNOWN_HEALTH, type Repair } from "#shared/domain/messages.ts";
 import {

@@ -1,7 +1,7 @@
 /** A repair keeps what may be the only right copy of a row. Spec: REBUILD-2, REBUILD-9 */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { ONLY_GTIDS_RESET } from "#shared/domain/loss.ts";
 import { type Command, type ProblemReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";

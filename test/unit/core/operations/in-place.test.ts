@@ -1,9 +1,9 @@
 /** Who may overwrite a member's old data when a second copy does not fit. Spec: RECOVER-6 */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
-import type { OperatorRequest } from "#shared/core/cluster/state.ts";
+import type { OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import { type Command, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, runningCluster } from "../builders.ts";
 import { failing, further, killServer, live, liveUntil, say, serverOf } from "../living.ts";

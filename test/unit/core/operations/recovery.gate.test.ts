@@ -1,8 +1,8 @@
 /** Members that are brought back, and those that cannot be: in which order, by which commands, and what they are called then. */
 import { describe, expect, test } from "vitest";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import type { RecoverFailure } from "#shared/core/cluster/events.ts";
-import type { OperationRecord } from "#shared/core/cluster/state.ts";
+import type { RecoverFailure } from "#shared/core/cluster/state/events.ts";
+import type { OperationRecord } from "#shared/core/cluster/state/state.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {

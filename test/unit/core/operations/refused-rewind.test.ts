@@ -1,7 +1,7 @@
 /** What `ls` tells an operator to type after a rewind was refused. */
 import { expect, test } from "vitest";
 import { recoveryProblem } from "#shared/core/cluster/problems/member.ts";
-import type { MemberRecord } from "#shared/core/cluster/state.ts";
+import type { MemberRecord } from "#shared/core/cluster/state/state.ts";
 import { runningCluster } from "../builders.ts";
 import { live, say } from "../living.ts";
 

@@ -3,8 +3,8 @@
  * what the operator is told.
  */
 import { describe, expect, test } from "vitest";
-import type { SwitchFailure } from "#shared/core/cluster/events.ts";
-import type { DurableState } from "#shared/core/cluster/state.ts";
+import type { SwitchFailure } from "#shared/core/cluster/state/events.ts";
+import type { DurableState } from "#shared/core/cluster/state/state.ts";
 import { type Command, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { parseLsn, type Position } from "#shared/domain/position.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";

@@ -1,6 +1,6 @@
 /** Commands that succeed only when the hosts have done their part. Spec: COMMAND-2 */
 import { expect, test } from "vitest";
-import { isOperationRunning } from "#shared/core/cluster/confirmations.ts";
+import { isOperationRunning } from "#shared/core/cluster/operations/confirmations.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { ask, type Cluster, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
 import { listen } from "../listening.ts";

@@ -1,6 +1,6 @@
 /** A host stops or starts its server's service. */
 import { expect, test } from "vitest";
-import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { ask, poll, REPLICAS, runningCluster, STOPPED, type Cluster } from "../builders.ts";
 import { givenTo, listen, reasonsOf } from "../listening.ts";
 import { failing, killServer, live, liveUntil, say, serverOf } from "../living.ts";

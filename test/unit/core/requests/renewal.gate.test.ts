@@ -10,10 +10,10 @@ import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import { backupSummary } from "#shared/core/cluster/problems/backups.ts";
-import { listProblems } from "#shared/core/cluster/problems.ts";
-import type { ClusterStep, Identity, OperatorRequest } from "#shared/core/cluster/state.ts";
+import { listProblems } from "#shared/core/cluster/problems/problems.ts";
+import type { ClusterStep, Identity, OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import type { Command, CommandResult, MemberServerReport } from "#shared/domain/messages.ts";
 import {
   ask,

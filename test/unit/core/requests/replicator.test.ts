@@ -1,11 +1,11 @@
 /** `replicator M offline` and `online`. Spec: REPLICATOR-1, REPLICATOR-2 */
 import { expect, test } from "vitest";
-import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { isReadable } from "#shared/core/cluster/reply/orders.ts";
-import { member, newContext } from "#shared/core/cluster/context.ts";
-import { newLiveState, type OperatorRequest } from "#shared/core/cluster/state.ts";
-import { buildStatus } from "#shared/core/cluster/status.ts";
-import { buildVoucher } from "#shared/core/cluster/voucher.ts";
+import { member, newContext } from "#shared/core/cluster/state/context.ts";
+import { newLiveState, type OperatorRequest } from "#shared/core/cluster/state/state.ts";
+import { buildStatus } from "#shared/core/cluster/views/status.ts";
+import { buildVoucher } from "#shared/core/cluster/state/voucher.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { parseVoucher, serializeVoucher } from "#shared/domain/voucher.ts";
 import { ask, type Cluster, position, runningCluster, setDurable } from "../builders.ts";

@@ -1,6 +1,6 @@
 /** What operators are refused, with which code, and that nothing at all has changed then; and what force may override. */
 import { describe, expect, test } from "vitest";
-import type { DatasourceRequest, OperatorRequest, RequestRefusal } from "#shared/core/cluster/state.ts";
+import type { DatasourceRequest, OperatorRequest, RequestRefusal } from "#shared/core/cluster/state/state.ts";
 import { ask, createdCluster, poll, runningCluster, STOPPED, type Cluster } from "../builders.ts";
 import { phases } from "../tables/cluster-events.ts";
 import { refusalOf } from "../listening.ts";

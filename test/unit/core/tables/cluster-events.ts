@@ -1,7 +1,7 @@
 /** Every phase of the coordinator's machine, reached through the machine itself, and every kind of thing it may hear. */
-import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { newLiveState, type ClusterStep, type RequestRefusal } from "#shared/core/cluster/state.ts";
-import { buildVoucher } from "#shared/core/cluster/voucher.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
+import { newLiveState, type ClusterStep, type RequestRefusal } from "#shared/core/cluster/state/state.ts";
+import { buildVoucher } from "#shared/core/cluster/state/voucher.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { serializeVoucher } from "#shared/domain/voucher.ts";
 import type { Command } from "#shared/domain/messages.ts";

@@ -5,7 +5,7 @@
  * Spec: POLICY-4, POLICY-7, ALONE-3, FENCE-3, STATE-3, STATE-4, STATE-5
  */
 import { describe, expect, test } from "vitest";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import { kindOf, type PhaseKind, type Stand } from "../builders.ts";
 import { events, outcomeOf, phases, type Answer, type EventKind, type Outcome } from "./cluster-events.ts";
 

@@ -5,7 +5,7 @@ import {
   type Plan,
   type RecoverStep,
   type SwitchStep,
-} from "#shared/core/cluster/state.ts";
+} from "#shared/core/cluster/state/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import {

@@ -3,7 +3,7 @@
  * comes of it. Complete by type: a step or an event without its cell does not compile.
  */
 import { describe, expect, test } from "vitest";
-import type { LogEvent } from "#shared/core/cluster/events.ts";
+import type { LogEvent } from "#shared/core/cluster/state/events.ts";
 import { standOf, type Cluster, type Stand } from "../builders.ts";
 import { outcomeOf, type Answer, type Outcome } from "./cluster-events.ts";
 import {

@@ -6,7 +6,7 @@
 import { describe, expect, test } from "vitest";
 import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import type { MemberEffect, RunningTask, ServerView, Task } from "#shared/core/member/state.ts";
-import type { ClusterStep } from "#shared/core/cluster/state.ts";
+import type { ClusterStep } from "#shared/core/cluster/state/state.ts";
 import type { Command, Reply } from "#shared/domain/messages.ts";
 import {
   clocksAt,
