@@ -11,8 +11,8 @@ import {
   createHttpTarget,
 } from "#shared/net/http-target.ts";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
-import { zAddress } from "#shared/protocol/wire.ts";
 import type { ConsoleSettings } from "./settings.ts";
+import { zAddress } from "#shared/domain/wire/common.ts";
 
 const PROBE_TIMEOUT_MS = 2_000;
 

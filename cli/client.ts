@@ -21,6 +21,7 @@ import {
   zWebhook,
   zWebhookCreated,
   zWebhooks,
+  type CommandRequest,
 } from "#shared/protocol/api.ts";
 import type {
   Created,
@@ -37,7 +38,6 @@ import type {
   WebhookLine,
   WebhookSpec,
   zCreate,
-  zOperatorCommand,
 } from "#shared/protocol/api.ts";
 import { explainCloudflareResponse, findNewNameRemedy, type ResponseHead } from "#shared/domain/cloudflare.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
@@ -88,8 +88,6 @@ export type ClientSettings = Pick<
 
 /** The request body that creates a dataservice. Fields with defaults may be left out. */
 export type CreateRequest = z.input<typeof zCreate>;
-/** A command as it is sent; `force` is false by default. */
-export type CommandRequest = z.input<typeof zOperatorCommand>;
 
 export type Client = ReturnType<typeof createClient>;
 

@@ -5,7 +5,7 @@ import { Failure } from "./failure.ts";
 import { pause } from "./poll.ts";
 import { fetchFromActive } from "./active-coordinator.ts";
 import { getClient, requireService, type Session } from "./session.ts";
-import { streamText } from "./stream-text.ts";
+import { streamText } from "#shared/net/stream-text.ts";
 
 /** The coordinator sends data at least every 15 s, so a stream that is silent for this long is dead. */
 const IDLE_TIMEOUT_MS = 45_000;

@@ -2,15 +2,14 @@
  * Sends the `failover` command. A failover to another site may have to wait for proof that the old primary has stopped
  * writing, and may need the operator to accept a loss of data.
  */
-import type { OperationStatus } from "#shared/protocol/api.ts";
-import type { CommandRequest } from "./client.ts";
+import type { OperationStatus, CommandRequest } from "#shared/protocol/api.ts";
 import { Failure, failure } from "./failure.ts";
 import { followOperation } from "./follow.ts";
 import { confirmExpert, isYes } from "./submit.ts";
 import { poll } from "./poll.ts";
 import { withProgress } from "./progress.ts";
-import { sanitize } from "./render/text.ts";
 import { getClient, requireService, type Session } from "./session.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 type FailoverCommand = Extract<CommandRequest, { command: "failover" }>;
 

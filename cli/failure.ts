@@ -146,8 +146,6 @@ const OPERATION_REMEDIES: Record<string, string> = {
   "loss-exceeds-limit": "bring back a more advanced member, or accept the loss: `rex failover`",
   "commits-missing":
     "bring back the old primary, which alone may have the last commits, or give them up: `rex failover --accept-loss`",
-  "failover-budget-spent":
-    "find out why the primary keeps failing; `rex failover` works despite the limit on automatic failovers",
   "target-not-eligible": "see `rex events` for why, or leave out the target",
   "target-behind": "leave out the target: the most advanced member is then chosen",
   "upstream-writable":

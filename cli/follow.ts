@@ -5,8 +5,8 @@ import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Failure, failure, operationRemedy } from "./failure.ts";
 import { poll } from "./poll.ts";
 import { startProgress } from "./progress.ts";
-import { sanitize } from "./render/text.ts";
 import { getClient, requireService, writeJson, type Session } from "./session.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /**
  * How long each long-poll request waits for the operation to end, and so how often new lines appear. More frequent

@@ -1,7 +1,7 @@
 /** Reads lines for pg_hba.conf from a file, with any common encoding and line ending. */
-import { MAX_CONFIG } from "#shared/domain/server-config.ts";
 import { type Failure, failure } from "./failure.ts";
 import { detectEncoding, readUpTo } from "./input-file.ts";
+import { MAX_CONFIG } from "#shared/domain/wire/limits.ts";
 
 /** This is enough for the largest allowed configuration, even in UTF-16. */
 const MAX_BYTES = 4 * MAX_CONFIG.json;

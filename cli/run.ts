@@ -3,9 +3,9 @@ import { UNCONFIRMED_STANDBY } from "#shared/protocol/api.ts";
 import { parseCommandArgs, type ParsedArgs } from "./program.ts";
 import { Failure, failure } from "./failure.ts";
 import { renderFailure, renderFailureJson } from "./render/failure.ts";
-import { sanitize } from "./render/text.ts";
 import { NoService, findOnlyService, type Screen, type Session, type SessionState } from "./session.ts";
 import { resolveSettings, type CommonFlags, type ConsoleSettings } from "./settings.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /** The state that all commands of one console process share. */
 export interface ConsoleContext {

@@ -1,12 +1,11 @@
 /** Sends a command to the coordinator, after any confirmation that it needs, and follows its operation. */
-import type { OperationStatus, Status } from "#shared/protocol/api.ts";
-import type { CommandRequest } from "./client.ts";
+import type { OperationStatus, Status, CommandRequest } from "#shared/protocol/api.ts";
 import type { CommandCall, OptionSpec } from "./commands/command.ts";
 import { followOperation } from "./follow.ts";
-import { sanitize } from "./render/text.ts";
 import { getClient, requireService, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
 import { findCommandRow } from "#shared/domain/commands.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /** A command for the coordinator. `label` names it in confirmation questions and errors. */
 export interface CommandSubmission {

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { cached, fetchOnce, NotFetched } from "../test/support/harness/fetch/cache.mjs";
+import { cached, fetchOnce, NotFetched } from "../scripts/fetch/cache.mjs";
 import { CannotPackage, run, say } from "./run.ts";
 
 export const ROOT = dirname(import.meta.dirname);

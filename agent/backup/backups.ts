@@ -1,6 +1,5 @@
 /** Makes, restores and checks this host's backups, with the tool that its configuration names. */
 import type { Logger } from "pino";
-import type { JobRun } from "#shared/domain/jobs.ts";
 import { extractWarnings } from "#shared/domain/warnings.ts";
 import type { ServerConfig } from "../config/config.ts";
 import type { ArchiveHost, ArchiveWatcher, BackupDriver, CompletedBackup, BackupServerFacts } from "./driver.ts";
@@ -18,6 +17,7 @@ import { assertFreeSpace, readDiskSpace, watchDataDisk } from "./space.ts";
 import { type RestoreDestination, NOT_COPIED, type RestoreTask } from "../engine/restore.ts";
 import { postgresBackups } from "./postgres/driver.ts";
 import { buildBinlogOptions, buildPostgresOptions } from "../engine/options.ts";
+import type { JobRun } from "#shared/domain/messages.ts";
 
 /** Receives the progress and the warnings of a running backup. */
 interface BackupCallbacks {

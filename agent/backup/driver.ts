@@ -3,7 +3,6 @@
  * it is stored.
  */
 import type { Logger } from "pino";
-import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { BackupManifest } from "./manifest.ts";
 import type { RunAs } from "../os/account.ts";
 import type { Job } from "../os/job.ts";
@@ -11,6 +10,7 @@ import type { RestoreDestination } from "../engine/restore.ts";
 import type { EngineCheck } from "../engine/requirements.ts";
 import type { ArchivingMember } from "./messages.ts";
 import type { GapCloser } from "../engine/postgres/archive/gap-closer.ts";
+import type { ArchiveReport } from "#shared/domain/messages.ts";
 
 export interface CompletedBackup {
   label: string;

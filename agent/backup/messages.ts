@@ -1,9 +1,8 @@
 /** The messages between an agent and its backup process. */
 import type { MemberState } from "#shared/core/member/state.ts";
-import type { BackupReport } from "#shared/domain/backup.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
-import type { JobRun, ListedJobKind } from "#shared/domain/jobs.ts";
-import type { LogPoint } from "#shared/domain/messages.ts";
+import type { ListedJobKind } from "#shared/domain/jobs.ts";
+import type { LogPoint, BackupReport, JobRun } from "#shared/domain/messages.ts";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { ServerConfig } from "../config/config.ts";
 import type { RestoreDestination } from "../engine/restore.ts";

@@ -1,9 +1,10 @@
 /** Monitors the archive and the backup timer between backups, on a host with a backup tool. */
-import { type ArchiveReport, clampArchiveReport } from "#shared/domain/archive.ts";
+import { clampArchiveReport } from "#shared/domain/archive.ts";
 import type { ArchiveHost, ArchiveWatcher } from "./driver.ts";
 import { runQuick } from "../os/programs.ts";
 import { repeat } from "../os/wait.ts";
 import { BACKUP_TIMER } from "../config/backup-keys.ts";
+import type { ArchiveReport } from "#shared/domain/messages.ts";
 
 /** A timer that is off is checked more often, so that the warning clears soon after the operator enables it. */
 const TIMER_EVERY_MS = { off: 30_000, otherwise: 600_000 };

@@ -1,9 +1,10 @@
 /** Checks how the `backup_*` keys of `[server]` fit together, and derives what the host can do. */
 import { join } from "node:path";
 import type * as z from "zod";
-import type { BackupReport, BackupTool } from "#shared/domain/backup.ts";
+import type { BackupTool } from "#shared/domain/backup.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { zServer } from "./keys.ts";
+import type { BackupReport } from "#shared/domain/messages.ts";
 
 type ServerSection = z.infer<typeof zServer>;
 type Key = keyof ServerSection;

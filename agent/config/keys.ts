@@ -5,14 +5,13 @@
 import { isIP } from "node:net";
 import { parse, TomlError } from "smol-toml";
 import * as z from "zod";
-import { BACKUP_TOOLS } from "#shared/domain/backup.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { isUnit, parseBoolean, VALUE_TYPES } from "#shared/domain/values.ts";
-import { STREAM_TAG } from "#shared/domain/host-replacement.ts";
 import { isProxySetting, PROXY_RULE } from "#shared/net/proxy.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import { CERTIFICATE_NAME_RULE, isCertificateName, MAX_CERTIFICATE_NAMES } from "#shared/protocol/certificates.ts";
+import { BACKUP_TOOLS, STREAM_TAG } from "#shared/domain/wire/limits.ts";
+import { zName } from "#shared/domain/wire/common.ts";
 
 /** Also accepts `5s`, `on` and `True` without the quotes that TOML requires. Throws a TomlError. */
 export function parseToml(file: string): Record<string, unknown> {

@@ -18,9 +18,9 @@ import { join } from "node:path";
 import * as z from "zod";
 import { writeAtomically } from "#shared/io/write-file.ts";
 import { applyCaRotation } from "#shared/net/certificates.ts";
-import { zTrust } from "#shared/protocol/rotation.ts";
 import { writeDurably } from "../os/files.ts";
 import type { ProblemWithRemedy } from "../engine/requirements.ts";
+import { zTrust } from "#shared/domain/wire/secrets.ts";
 
 const zRotated = z.object({
   format: z.literal(1),

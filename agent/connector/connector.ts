@@ -7,16 +7,20 @@
  * without an error until a timeout.
  */
 import type { LookupFunction, Socket } from "node:net";
-import type { FailoverForecast } from "#shared/domain/cut-forecast.ts";
-import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
-import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
+import type {
+  ConnectorOrders,
+  ConnectorReport,
+  Route,
+  FailoverForecast,
+  SessionMoves,
+} from "#shared/domain/messages.ts";
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { InspectSession } from "../engine/session-state.ts";
 import { CancelGuard } from "./cancel-guard.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection-context.ts";
 import { DrainGate } from "./drain-gate.ts";
-import { type PredictedCut, Forecast } from "./forecast.ts";
+import { Forecast, type PredictedCut } from "./forecast.ts";
 import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
 import type { MoveCounts } from "./keep/move-counts.ts";
 import { type Keeping, Moves } from "./keep/moves.ts";

@@ -2,7 +2,8 @@
  * Counts the open sessions that a switch would cut, using only a small share of the connector's CPU time. Sessions that
  * are still logging in are not counted. Spec: KEEP-6
  */
-import { MAX_FORECAST_ENTRIES, type WouldCut } from "#shared/domain/cut-forecast.ts";
+import { MAX_FORECAST_ENTRIES } from "#shared/domain/wire/limits.ts";
+import type { WouldCut } from "#shared/domain/messages.ts";
 
 /** Counting blocks traffic for at most this long at a time. */
 const SLICE_MS = 2;

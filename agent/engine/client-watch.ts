@@ -1,6 +1,8 @@
 /** Counts a primary's client sessions by address, every few seconds. Spec: SWITCH-13 */
-import { type ClientGroup, LASTING, MAX_CLIENTS } from "#shared/domain/direct-sessions.ts";
+import { LASTING } from "#shared/domain/direct-sessions.ts";
 import { Deadline } from "../os/deadline.ts";
+import type { ClientGroup } from "#shared/domain/messages.ts";
+import { MAX_CLIENTS } from "#shared/domain/wire/limits.ts";
 
 /**
  * How long sessions on the Unix socket stay in the report. A client that connects for each request, as PHP does, is

@@ -4,18 +4,12 @@
  * server, restores the settings that the agent manages, and reports the rest.
  */
 import type { ProblemCode } from "#shared/domain/problems/meanings.ts";
-import {
-  type Guarantee,
-  MAX_HEALTH_REPORT,
-  type Repair,
-  type ProblemReport,
-  type Endpoint,
-  type SyncSet,
-} from "#shared/domain/messages.ts";
+import type { Guarantee, Repair, ProblemReport, Endpoint, SyncSet } from "#shared/domain/messages.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import { getEffectiveSyncSet, usesNewestSyncSet } from "#shared/core/member/sync.ts";
 import type { ServerView as Observation } from "#shared/core/member/state.ts";
 import { type RequirementInfo, toEngineCheck, passing, type EngineCheck } from "./requirements.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 /** Describes how a condition is violated. */
 export interface Deviation {

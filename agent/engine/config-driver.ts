@@ -5,7 +5,7 @@
  * them. They never reject. After an abort, a call ends soon, and the files hold all of either the old or the new
  * document.
  */
-import type { ConfigDocument, ConfigOutcome } from "#shared/domain/server-config.ts";
+import type { ConfigDocument, ConfigOutcome } from "#shared/domain/messages.ts";
 
 export interface ConfigDriver {
   /**

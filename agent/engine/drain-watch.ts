@@ -7,9 +7,10 @@
  * Spec: SWITCH-12
  */
 import { encodeBlockResult } from "#shared/domain/session-block.ts";
-import { buildTransactionsReport, type Transaction, type Transactions } from "#shared/domain/transactions.ts";
+import { buildTransactionsReport } from "#shared/domain/transactions.ts";
 import { Deadline } from "../os/deadline.ts";
 import type { BlockTask } from "./engine.ts";
+import type { Transaction, Transactions } from "#shared/domain/messages.ts";
 
 export interface WatchedTransaction {
   session: number;

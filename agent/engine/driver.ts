@@ -3,9 +3,8 @@
  * driver throws when an operation fails; the supervisor handles queueing and cancellation, and turns errors into
  * outcomes.
  */
-import type { Endpoint, LogPoint, SwitchStopOptions, SyncSet } from "#shared/domain/messages.ts";
+import type { Endpoint, LogPoint, SwitchStopOptions, SyncSet, Transaction } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
-import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../os/deadline.ts";
 import type { ClientWatch } from "./client-watch.ts";
 import type { ConditionMonitor } from "./conditions.ts";

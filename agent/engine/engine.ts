@@ -6,28 +6,30 @@
 import type { Writable } from "node:stream";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
-import type { InPlace } from "#shared/domain/auto-rebuild.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
-import {
-  type Endpoint,
-  type LogNeed,
-  type LogPoint,
-  type SwitchStopOptions,
-  type SyncSet,
-  type Upstream,
-  MAX_HEALTH_REPORT,
-  type ProblemReport,
+import type {
+  Endpoint,
+  LogNeed,
+  LogPoint,
+  SwitchStopOptions,
+  SyncSet,
+  Upstream,
+  ProblemReport,
+  InPlace,
+  Transaction,
+  TransactionOrder,
+  Transactions,
+  ReachFinding,
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
-import type { Transaction, TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
 import type { GetDesiredState } from "./conditions.ts";
 import type { ConfigDriver } from "./config-driver.ts";
-import type { ReachFinding } from "#shared/domain/reach.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 import type { EngineCheck } from "./requirements.ts";
 import type { RawProfile } from "./raw-profile.ts";
 import type { Restore } from "./restore.ts";
 import type { SessionQuestion, SessionState } from "./session-state.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 /** The state of the server at one moment. It is passed to the member's state machine unchanged. */
 export type Observation = ServerView;

@@ -5,10 +5,11 @@
 import { join } from "node:path";
 import type { Endpoint, MemberKey, ServerKey } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { MAX_MEMBER_KEYS, zMemberKeys } from "#shared/protocol/wire.ts";
 import { writeDurably } from "../os/files.ts";
 import { readJson } from "../os/json.ts";
 import { type Chain, computeServerKey, verifyServer } from "./server-key.ts";
+import { MAX_MEMBER_KEYS } from "#shared/domain/wire/limits.ts";
+import { zMemberKeys } from "#shared/domain/wire/reply.ts";
 
 const FILE = "server-keys.json";
 

@@ -1,13 +1,8 @@
 /**
  * Prepares a primary for a switch, while clients still work normally: handles long transactions, and prepares the stop.
  */
-import type { SwitchStopOptions } from "#shared/domain/messages.ts";
-import {
-  LONG_TRANSACTION_MS,
-  buildTransactionsReport,
-  type Transaction,
-  type TransactionOrder,
-} from "#shared/domain/transactions.ts";
+import type { SwitchStopOptions, Transaction, TransactionOrder } from "#shared/domain/messages.ts";
+import { LONG_TRANSACTION_MS, buildTransactionsReport } from "#shared/domain/transactions.ts";
 import { Deadline } from "../os/deadline.ts";
 import type { Driver, OpenTransactions, TaskContext } from "./driver.ts";
 import type { EngineOutcome } from "./engine.ts";

@@ -3,7 +3,7 @@
  * `ServerProfile`.
  */
 import type { EngineName } from "#shared/domain/position.ts";
-import type { IndexCollation, ServerProfile } from "#shared/domain/server-profile.ts";
+import type { IndexCollation, ServerProfile } from "#shared/domain/messages.ts";
 
 export interface RawProfile extends Omit<ServerProfile, "key" | "values"> {
   engine: EngineName;

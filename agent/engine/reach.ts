@@ -1,7 +1,6 @@
 /** Checks whether a member's server is reachable at its address, and accepts a new login. */
 import { connect, isIP } from "node:net";
-import type { Endpoint, Upstream } from "#shared/domain/messages.ts";
-import type { ReachFinding } from "#shared/domain/reach.ts";
+import type { Endpoint, Upstream, ReachFinding } from "#shared/domain/messages.ts";
 import { shellQuote } from "#shared/domain/shell-words.ts";
 import type { Engine } from "./engine.ts";
 

@@ -8,12 +8,13 @@ import { rm, statfs } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import type { Logger } from "pino";
 import * as z from "zod";
-import { type AutomaticRebuild, MAX_REBUILD_REPORT, type SavedLoss } from "#shared/domain/auto-rebuild.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { makeDirectory } from "#shared/io/write-file.ts";
 import { measureDirectory, writeDurably } from "../os/files.ts";
 import type { EngineOutcome, RetentionHooks } from "./engine.ts";
 import { Refusal } from "./refusal.ts";
+import type { AutomaticRebuild, SavedLoss } from "#shared/domain/messages.ts";
+import { MAX_REBUILD_REPORT } from "#shared/domain/wire/limits.ts";
 
 const LIST_FILE = "automatic-rebuilds.json";
 /**

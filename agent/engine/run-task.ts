@@ -1,15 +1,15 @@
 /** Runs the tasks of the member's state machine by calling the engine. */
 import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
-import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { encodeCopyProgress, type CopyProgress } from "#shared/domain/copy-progress.ts";
 import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { TAIL_TIMEOUT_FACTOR } from "#shared/domain/timing.ts";
-import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
+import { buildTransactionsReport } from "#shared/domain/transactions.ts";
 import { appendWarnings, withWarning } from "#shared/domain/warnings.ts";
 import type { CopyOptions, CopyRequest, Engine, EngineOutcome, MayOpen, RetentionHooks, TailRange } from "./engine.ts";
 import type { Retention } from "./retention.ts";
 import type { Restore } from "./restore.ts";
+import type { RebuildMethod, Transaction } from "#shared/domain/messages.ts";
 
 type FetchTailTask = Extract<Task, { kind: "fetch-tail" }>;
 /** Fetches a range of the old primary's log from the peer that the task names. */

@@ -3,10 +3,11 @@
  * down.
  */
 import { existsSync, realpathSync, statfsSync, statSync } from "node:fs";
-import { MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import { FULL_BYTES, computeLowSpaceLimit, MIB } from "../os/disks.ts";
 import { awakeMs } from "../os/awake-clock.ts";
 import { problemReport, type Observation } from "./engine.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 /**
  * How long `wasDiskFull` stays set after the disk was last full. MariaDB and MySQL retry a write that found no space

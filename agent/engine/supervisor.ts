@@ -2,15 +2,16 @@
  * Implements `Engine` on top of a driver. It queues and cancels tasks, runs background work, emits hints, and turns
  * errors into outcomes.
  */
-import {
-  type Endpoint,
-  type LogNeed,
-  type LogPoint,
-  MAX_HEALTH_REPORT,
-  type SwitchStopOptions,
-  type SyncSet,
+import type {
+  Endpoint,
+  LogNeed,
+  LogPoint,
+  SwitchStopOptions,
+  SyncSet,
+  Transaction,
+  TransactionOrder,
 } from "#shared/domain/messages.ts";
-import { buildTransactionsReport, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
+import { buildTransactionsReport } from "#shared/domain/transactions.ts";
 import type { Logger } from "pino";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
 import { ConfigKeeper } from "./config/keeper.ts";
@@ -37,6 +38,7 @@ import { until } from "../os/wait.ts";
 import type { RawProfile } from "./raw-profile.ts";
 import { countingAllTime } from "../os/awake-clock.ts";
 import type { EngineCheck } from "./requirements.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */
 const EXIT_TIMEOUT_MS = 10_000;

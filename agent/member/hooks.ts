@@ -12,12 +12,12 @@ import { checkPrimary, findStandbyProblem } from "#shared/core/member/health-che
 import { getReceiver } from "#shared/core/member/poll.ts";
 import type { MemberState, ServerView } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
-import { MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
 import type { AgentConfig } from "../config/config.ts";
 import { commandAs } from "../os/account.ts";
 import { readClocks } from "../os/clocks.ts";
 import { Deadline } from "../os/deadline.ts";
 import { run } from "../os/programs.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 type Role = "primary" | "replica" | "none" | "unknown";
 type HookOptions = NonNullable<AgentConfig["hooks"]> & Pick<AgentConfig, "dataservice" | "host">;

@@ -5,9 +5,10 @@
  */
 import { readFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import { type AgentKeys, MAX_AGENT_KEYS } from "#shared/domain/host-replacement.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { parseToml } from "../config/keys.ts";
+import type { AgentKeys } from "#shared/domain/messages.ts";
+import { MAX_AGENT_KEYS } from "#shared/domain/wire/limits.ts";
 
 const INHERITED_KEYS = [
   /^(?:fence_ms|poll_timeout_ms|log_level)$/,

@@ -4,18 +4,13 @@
  */
 import { createHash, createHmac } from "node:crypto";
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
-import type { Reply } from "#shared/domain/messages.ts";
+import type { Reply, ProfileReport, ServerProfile } from "#shared/domain/messages.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { redactPasswords } from "#shared/domain/secret-text.ts";
-import {
-  HASH_PREFIX,
-  MAX_PROFILE,
-  PROFILE_TIMEOUT_MS,
-  type ProfileReport,
-  type ServerProfile,
-} from "#shared/domain/server-profile.ts";
-import { zServerProfile } from "#shared/protocol/server-profile.ts";
+import { HASH_PREFIX, PROFILE_TIMEOUT_MS } from "#shared/domain/server-profile.ts";
 import type { RawProfile } from "../engine/raw-profile.ts";
+import { MAX_PROFILE } from "#shared/domain/wire/limits.ts";
+import { zServerProfile } from "#shared/domain/wire/configuration.ts";
 
 /** Each read costs the server a login and a few milliseconds. */
 const READ_EVERY_MS = 30_000;

@@ -1,7 +1,6 @@
 /** Connects the agent's shell to its peers, guardian, connector and backup process, and runs until a signal ends it. */
 import type { Logger } from "pino";
 import type { begin } from "#shared/core/member/step.ts";
-import type { AgentKeys } from "#shared/domain/host-replacement.ts";
 import type { AgentShell, PromiseResponse } from "#shared/core/shell/shell.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { HostFacts } from "#shared/core/member/status.ts";
@@ -49,6 +48,7 @@ import { ServerExitWatch } from "./server-exit.ts";
 import { IN_EFFECT_TIMEOUT_MS, recordInEffect } from "./state/loaded.ts";
 import { catalogSource, upgradeWork } from "./jobs/upgrade.ts";
 import { KnownKeys } from "../engine/known-keys.ts";
+import type { AgentKeys } from "#shared/domain/messages.ts";
 
 /** A guardian normally starts in a fraction of a second. If it does not, the agent logs that and continues. */
 const GUARDIAN_TIMEOUT_MS = 2_000;

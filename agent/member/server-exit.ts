@@ -6,12 +6,13 @@ import { open, stat } from "node:fs/promises";
 import { constants } from "node:os";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
-import type { ExitSign, ServerExit } from "#shared/domain/server-exit.ts";
 import type { ServerConfig } from "../config/config.ts";
 import { getServerLogFile } from "../engine/options.ts";
 import { isAlive, readParentPid, serverProcesses } from "../os/processes.ts";
 import { runQuick, SERVER_EXITS } from "../os/programs.ts";
 import { pause, repeat } from "../os/wait.ts";
+import type { ExitSign } from "#shared/domain/wire/limits.ts";
+import type { ServerExit } from "#shared/domain/messages.ts";
 
 /** How often the log's size and the server's pid are sampled. Log lines up to twice this old are examined. */
 const SAMPLE_INTERVAL_MS = 5_000;

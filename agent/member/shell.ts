@@ -177,7 +177,8 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     ports.peers?.learn(reply);
     routes.handleRoutes(reply.routes, poll.clocks);
     then(reply);
-    if (reply.installation?.decides !== false) contain("a job", () => ports.jobs?.applyOrders(reply.jobs));
+    if (reply.installation?.decides !== false)
+      contain("a job", () => ports.jobs?.applyOrders(reply.jobs, reply.upgrade));
     contain("the server's profile", () => profile?.handleReply(reply));
     engine?.expectDegrade(reply.degradeMs ?? null);
     const { logNeeds } = reply;

@@ -1,8 +1,8 @@
 /** Formats the report of `rex coordinator check` as text. */
 import { formatSeconds } from "#shared/domain/durations.ts";
 import { formatTable } from "../render/columns.ts";
-import { sanitize } from "../render/text.ts";
 import type { CheckLine, CheckVerdict } from "./verdict.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 export interface CheckReport {
   url: string;

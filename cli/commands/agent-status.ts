@@ -3,10 +3,10 @@ import type { AgentStatus, Objection } from "#shared/domain/agent-status.ts";
 import { formatContinueCommand } from "#shared/domain/continuing.ts";
 import { formatDurationInTwoUnits } from "#shared/domain/durations.ts";
 import { usageFailure } from "../failure.ts";
-import { sanitize } from "../render/text.ts";
 import type { Session } from "../session.ts";
 import { CONFIG_OPTION, rethrowAsUnreachable } from "./agent-continue.ts";
 import type { CommandCall, CommandSpec } from "./command.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 export type StatusMain = (config: string) => Promise<AgentStatus>;
 

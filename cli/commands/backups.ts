@@ -2,13 +2,13 @@
 import type { Backup } from "#shared/protocol/backups.ts";
 import { Failure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { renderArchive } from "../render/archive.ts";
 import { renderBackup, renderVerifications } from "../render/jobs.ts";
 import { getClient, requireService, writeJson } from "../session.ts";
 import { type CommandSpec, COMMAND_DEFAULTS } from "./command.ts";
 import { DETACH, runJob } from "./jobs.ts";
 import { expectNoOperands } from "./operands.ts";
 import { isLocal, RECOVERY_OPTIONS, RESTORE_HELP, runLocally } from "./recovery.ts";
+import { renderArchive } from "#shared/protocol/listing-text.ts";
 
 const VERIFY_HELP: typeof RESTORE_HELP = {
   operands: "verify",

@@ -4,11 +4,12 @@ import type { Differences } from "#shared/protocol/differences.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { poll } from "../poll.ts";
 import { withProgress } from "../progress.ts";
-import { isFailingDifference, renderDifferences } from "../render/differences.ts";
-import { sanitize } from "../render/text.ts";
+import { renderDifferences } from "../render/differences.ts";
 import { getClient, requireService, type Session, writeJson } from "../session.ts";
 import type { CommandCall } from "./command.ts";
 import { findClosestMatch, parseName } from "./operands.ts";
+import { isFailingDifference } from "#shared/protocol/listing-text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const POLL_INTERVAL_MS = 200;
 /**

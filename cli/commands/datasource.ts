@@ -1,10 +1,8 @@
-import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
 import { type CommandRow, type DatasourceCommand, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { submitAndFollow, FORCE, parseForce } from "../submit.ts";
 import { requireDatasource, fetchStatus, waitForStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
-import { sanitize } from "../render/text.ts";
 import { writeJson, type Session } from "../session.ts";
 import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec, type OptionSpec } from "./command.ts";
 import { parseStrict, STRICT, warnOfSessions } from "./drain.ts";
@@ -12,6 +10,8 @@ import { parseName } from "./operands.ts";
 import { unsupportedCommandFailure } from "./unsupported.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 import { DETACH, runJob } from "./jobs.ts";
+import { LISTED_JOB_KINDS } from "#shared/domain/wire/limits.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const ROWS = Object.entries<CommandRow>(OPERATOR_COMMANDS).filter(([name]) => name.startsWith("datasource-"));
 const ACTIONS = new Map(ROWS.map(([name, row]) => [name.slice("datasource-".length), row]));

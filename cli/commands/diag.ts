@@ -7,11 +7,11 @@ import packageJson from "../../package.json" with { type: "json" };
 import type { Client } from "../client.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { sanitize } from "../render/text.ts";
 import { getClient, findOnlyService, type Session, writeJson } from "../session.ts";
 import { COMMAND_DEFAULTS, formatUsage, type CommandSpec } from "./command.ts";
 import { optionText } from "./operands.ts";
 import { loadDiag } from "./process.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const LAST_EVENTS = 1_000;
 const LAST_OPERATIONS = 20;

@@ -4,11 +4,12 @@ import { type EventFilter, matchesEventFilter, TOPICS } from "#shared/protocol/e
 import { createEventLog } from "../event-stream.ts";
 import { withProgress } from "../progress.ts";
 import { renderEvent, renderSentence } from "../render/events.ts";
-import { formatLogTime, sanitize } from "../render/text.ts";
+import { formatLogTime } from "../render/text.ts";
 import { getClient, requireService, writeJson, type Session } from "../session.ts";
 import { COMMAND_DEFAULTS, type CommandSpec, type CommandCall } from "./command.ts";
 import { expectNoOperands, optionText, optionTime, parseValue, parseNames } from "./operands.ts";
 import { failure } from "../failure.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /** Shows the event log. */
 export const EVENTS: CommandSpec = {

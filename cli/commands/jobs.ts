@@ -5,10 +5,11 @@ import { type Backup, JOB_LISTS } from "#shared/protocol/backups.ts";
 import { Failure, failure } from "../failure.ts";
 import { pause, poll } from "../poll.ts";
 import { startProgress, withProgress } from "../progress.ts";
-import { renderWarnings, formatJobSize, formatJobDuration } from "../render/jobs.ts";
-import { sanitize } from "../render/text.ts";
+import { formatJobDuration } from "../render/jobs.ts";
 import { getClient, requireService, type Session, writeJson } from "../session.ts";
 import type { CommandCall, OptionSpec } from "./command.ts";
+import { renderWarnings, formatJobSize } from "#shared/protocol/listing-text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const MIN_POLL_MS = 500;
 const MAX_POLL_MS = 15_000;

@@ -12,11 +12,11 @@ import {
 import { failure, usageFailure, toRecoveryFailure } from "../failure.ts";
 import { startProgress } from "../progress.ts";
 import { renderChosen, renderRestored, renderVerified } from "../render/recovery.ts";
-import { sanitize } from "../render/text.ts";
 import { type Session, writeJson } from "../session.ts";
 import type { CommandCall, CommandSpec, OptionSpec } from "./command.ts";
 import { optionText, optionTime, parseValue } from "./operands.ts";
 import { loadRecovery } from "./process.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const USAGE = "backup restore --to TIME|latest --into DIR, or backup verify --here; `rex help backup restore` has more";
 /** How often progress within one step is logged when standard error is not a terminal. */

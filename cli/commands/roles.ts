@@ -1,5 +1,4 @@
 /** The operations on the whole dataservice: switch, failover, recover, restart, cancel. */
-import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
 import { submitAndFollow, FORCE, parseForce } from "../submit.ts";
 import { COMMAND_DEFAULTS, type CommandSpec, formatUsage, type CommandCall } from "./command.ts";
 import { Failure, usageFailure } from "../failure.ts";
@@ -7,6 +6,7 @@ import { parseName, expectNoOperands } from "./operands.ts";
 import { fetchStatus } from "../status.ts";
 import { cancelJob } from "./jobs.ts";
 import { failOver } from "../failover.ts";
+import { LISTED_JOB_KINDS } from "#shared/domain/wire/limits.ts";
 
 /** Moves the primary role to another member in a planned switch. */
 export const SWITCH: CommandSpec = {

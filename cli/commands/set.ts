@@ -1,5 +1,5 @@
 import { formatSeconds } from "#shared/domain/durations.ts";
-import type { SettingsChange } from "#shared/protocol/api.ts";
+import type { SettingsChange, CommandRequest } from "#shared/protocol/api.ts";
 import { SETTING_KEYS, SETTINGS, type Settings, toSettingName } from "#shared/domain/settings.ts";
 import {
   computeTimingChange,
@@ -11,7 +11,6 @@ import {
 } from "#shared/domain/timing.ts";
 import { parseBoolean, type Value } from "#shared/domain/values.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
-import type { CommandRequest } from "../client.ts";
 import { submitAndFollow } from "../submit.ts";
 import { withProgress } from "../progress.ts";
 import { formatTable } from "../render/columns.ts";

@@ -4,9 +4,9 @@
 import { createHash } from "node:crypto";
 import * as z from "zod";
 import { zCopy, zSecrets } from "#shared/protocol/copies.ts";
-import { zAddress } from "#shared/protocol/wire.ts";
 import { failure, type Failure } from "../failure.ts";
 import { detectEncoding, readUpTo } from "../input-file.ts";
+import { zAddress } from "#shared/domain/wire/common.ts";
 
 export const BACKUP_FORMAT = 1;
 const MAX_BYTES = 256 * 1_048_576;

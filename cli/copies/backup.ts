@@ -1,7 +1,7 @@
 /** `rex coordinator backup` and `restore`, while the coordinator runs. */
 import { randomUUID } from "node:crypto";
 import { existsSync, fsyncSync, realpathSync, statSync } from "node:fs";
-import { type CoordinatorAddress, isPairActive, type StandbyPair } from "#shared/domain/standby.ts";
+import { isPairActive, type StandbyPair } from "#shared/domain/standby.ts";
 import { writeAtomically } from "#shared/io/write-file.ts";
 import { formatBaseUrl } from "#shared/net/http-target.ts";
 import type { Create } from "#shared/protocol/api.ts";
@@ -15,6 +15,7 @@ import { type Session, writeJson } from "../session.ts";
 import { type CoordinatorBackup, BACKUP_FORMAT, serializeBackup, isReplaceable, readBackup } from "./backup-file.ts";
 import { pinnedSettings, CopyClient } from "./client.ts";
 import { move } from "./move.ts";
+import type { CoordinatorAddress } from "#shared/domain/messages.ts";
 
 /** Writes all dataservices and the coordinator's secrets to a file, or to standard output. Spec: STORAGE-1 */
 export async function backUp(session: Session, path: string): Promise<void> {

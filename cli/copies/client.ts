@@ -2,7 +2,6 @@
  * The administrator's requests for copies of a coordinator's stored state. Like those of `Client`, they throw a
  * Failure.
  */
-import type { CoordinatorAddress } from "#shared/domain/standby.ts";
 import { type Create, type Dataservices, zDataservices } from "#shared/protocol/api.ts";
 import {
   type CoordinatorSecrets,
@@ -15,6 +14,7 @@ import {
 } from "#shared/protocol/copies.ts";
 import { type ClientSettings, requestJson, validateResponse } from "../client.ts";
 import { Failure } from "../failure.ts";
+import type { CoordinatorAddress } from "#shared/domain/messages.ts";
 
 const REQUEST_TIMEOUT_MS = 5_000;
 const WHOLE_COPY_TIMEOUT_MS = 60_000;

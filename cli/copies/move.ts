@@ -3,7 +3,6 @@
  * No agent has to be restarted. If the members cannot reach the new coordinator, the old one takes over again
  * automatically, even if this console has exited.
  */
-import type { CoordinatorAddress } from "#shared/domain/standby.ts";
 import { isSafeReferral } from "#shared/net/http-target.ts";
 import { type ClientSettings, type Client, createClient } from "../client.ts";
 import { failure } from "../failure.ts";
@@ -12,6 +11,7 @@ import type { CoordinatorBackup } from "./backup-file.ts";
 import { pinnedSettings, CopyClient } from "./client.ts";
 import { exchange, nextPairId, fetchSides } from "./exchange.ts";
 import { findStandbyBlocker, describeUnconfirmed, WAIT_TIMEOUT_MS, waitFor } from "./waiting.ts";
+import type { CoordinatorAddress } from "#shared/domain/messages.ts";
 
 const FOLLOW_TIMEOUT_MS = 10_000;
 

@@ -1,15 +1,9 @@
 /** Renders the output of `config`. */
 import type { Config } from "#shared/protocol/config.ts";
 import { formatTable } from "./columns.ts";
-import { formatLogTime, sanitize } from "./text.ts";
-
-export const CONFIG_STATES: Record<Config["members"][number]["state"], string> = {
-  current: "",
-  changing: "is being changed",
-  behind: "gets the current version next",
-  failed: "cannot apply the current version",
-  unknown: "its agent does not report",
-};
+import { formatLogTime } from "./text.ts";
+import { CONFIG_STATES } from "#shared/protocol/listing-text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 export function renderConfig({ number, wallMs, settings, hba, change, members }: Config): string {
   const head =

@@ -1,24 +1,8 @@
 /** Renders the output of `config diff`. */
-import type { DifferenceEffect } from "#shared/domain/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import { formatTable } from "./columns.ts";
-import { sanitize } from "./text.ts";
-
-type MemberDifferences = Differences["members"][number];
-type Difference = NonNullable<MemberDifferences["differences"]>[number];
-
-export function isFailingDifference(
-  { neverPrimary }: MemberDifferences,
-  { effect, isAllowed, isPassing }: Difference,
-): boolean {
-  return effect !== "minor" && !isAllowed && !isPassing && !neverPrimary;
-}
-
-export const EFFECT_TEXTS: Record<DifferenceEffect, string> = {
-  logins: " (logins would be refused)",
-  results: "",
-  minor: "",
-};
+import { EFFECT_TEXTS, labelDifference } from "#shared/protocol/listing-text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 export function renderDifferences({ primary, members, allowed }: Differences): string {
   const width = Math.max(...members.map(({ member }) => member.length));
@@ -47,10 +31,4 @@ export function renderDifferences({ primary, members, allowed }: Differences): s
   });
   if (allowed.length > 0) lines.push(`Allowed to differ: ${allowed.join(", ")}`);
   return lines.map((line) => `${sanitize(line)}\n`).join("");
-}
-
-export function labelDifference(member: MemberDifferences, difference: Difference): string {
-  if (difference.isAllowed) return "allowed";
-  if (difference.isPassing) return "pending";
-  return isFailingDifference(member, difference) ? "FAIL" : "WARN";
 }

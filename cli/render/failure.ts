@@ -1,7 +1,7 @@
 /** Renders a failure for people and for scripts. */
 import { redactSecrets } from "#shared/domain/secret-text.ts";
 import type { FailureParts } from "../failure.ts";
-import { sanitize } from "./text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /** `ERROR: detail (code)`, and below it the remedy. Ends in a newline. */
 export function renderFailure(parts: FailureParts): string {

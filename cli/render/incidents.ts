@@ -10,7 +10,7 @@ import {
 } from "#shared/protocol/incident-text.ts";
 import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
 import { formatTable, hangingIndent } from "./columns.ts";
-import { sanitize } from "./text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const [WIDTH, LABEL_WIDTH] = [100, 12];
 

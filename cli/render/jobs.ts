@@ -1,8 +1,9 @@
 /** Renders backups and their verifications for `backups`. */
-import { formatCopyProgress } from "#shared/domain/copy-progress.ts";
 import { formatSecondsWithMillis } from "#shared/domain/durations.ts";
 import type { Backup } from "#shared/protocol/backups.ts";
-import { formatLogTime, sanitize } from "./text.ts";
+import { formatLogTime } from "./text.ts";
+import { renderWarnings, formatJobSize } from "#shared/protocol/listing-text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const SHOWN_VERIFICATIONS = 5;
 
@@ -37,14 +38,6 @@ function renderJobLine(job: Backup, facts: readonly string[]): string {
   const took = endedWallMs === null ? "" : `(${formatJobDuration(job)})`;
   const fields = [id, member, code ? `${state}(${code})` : state, formatLogTime(startedWallMs), took, ...facts, label];
   return `${sanitize(fields.filter(Boolean).join(" ") + (detail && `: ${detail}`))}\n${renderWarnings(job, "  ")}`;
-}
-
-export function renderWarnings({ warnings = [] }: Backup, indent = ""): string {
-  return warnings.map((text) => `${indent}WARNING: ${sanitize(text)}\n`).join("");
-}
-
-export function formatJobSize({ bytes, totalBytes }: Backup): string {
-  return bytes === null ? "" : formatCopyProgress({ copiedBytes: bytes, totalBytes, leftMs: null });
 }
 
 export function formatJobDuration({ startedWallMs, endedWallMs }: Backup): string {

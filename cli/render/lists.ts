@@ -11,8 +11,9 @@ import type {
 import { formatRequester } from "#shared/protocol/event-filter.ts";
 import type { MemberConfiguration } from "#shared/protocol/hosts.ts";
 import { formatTable } from "./columns.ts";
-import { sanitize, formatLogTime } from "./text.ts";
+import { formatLogTime } from "./text.ts";
 import { pluralize } from "#shared/domain/plural.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 type MemberSummary = Pick<DatasourceStatus, "member" | "manager" | "endpoint">;
 

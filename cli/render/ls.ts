@@ -3,8 +3,9 @@
  * `slave` that operators' scripts look for.
  */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { box, sanitize, formatStatusTime } from "./text.ts";
+import { box, formatStatusTime } from "./text.ts";
 import { reasonRow, reasonText } from "./reason.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 export interface LsOptions {
   /** The width between the two bars of a row. */

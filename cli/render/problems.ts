@@ -6,8 +6,8 @@ import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import type { ToleranceView } from "#shared/protocol/tolerance.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
-import { sanitize } from "./text.ts";
 import { formatWatchNotice } from "#shared/protocol/watch.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 type StatusProblem = NonNullable<Status["problems"]>[number];
 

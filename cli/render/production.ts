@@ -1,16 +1,8 @@
 /** Renders the checklist that `validate --production` adds to the output of `validate`. */
-import {
-  mergeProductionCommands,
-  type ProductionItem,
-  type ShellCommand,
-  UNKNOWN_LACK,
-} from "#shared/domain/production.ts";
+import { mergeProductionCommands, type ProductionItem, UNKNOWN_LACK } from "#shared/domain/production.ts";
 import { bulleted } from "./problems.ts";
-import { sanitize } from "./text.ts";
-
-/** The host is shown as a shell comment, so that the whole line can be pasted. */
-export const shellLine = ({ host, line }: ShellCommand): string =>
-  sanitize(host === null ? line : `${line}   # on ${host}`);
+import { shellLine } from "#shared/protocol/listing-text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 const isUnknown = ({ lacks }: ProductionItem): boolean => lacks === UNKNOWN_LACK;
 

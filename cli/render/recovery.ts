@@ -9,7 +9,7 @@ import {
   type RestoreOutcome,
   type VerifyOutcome,
 } from "#shared/domain/recovery.ts";
-import { sanitize } from "./text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 export function renderChosen({ label, consistentWallMs, bytes }: ChosenBackup): string {
   const facts = [

@@ -3,7 +3,7 @@ import { positionNumber } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { formatTable } from "./columns.ts";
 import { roleWord } from "./ls.ts";
-import { sanitize } from "./text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /** `stored` and `applied` are log positions, in the numbers that `ls` shows as progress. Null means unknown. */
 export interface ReplicatorSummary extends Pick<DatasourceStatus, "member" | "latencyMs"> {

@@ -5,7 +5,7 @@ import type { SettingsInForce } from "#shared/protocol/api.ts";
 import type { ToleranceView } from "#shared/protocol/tolerance.ts";
 import { formatTable } from "./columns.ts";
 import { renderTiming } from "./problems.ts";
-import { sanitize } from "./text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /** `tolerance` is undefined for a coordinator before version 0.5. */
 export function renderSettings(

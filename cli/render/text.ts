@@ -1,15 +1,4 @@
-/** Text helpers for the terminal: escaping untrusted text, formatting times, wrapping lines and drawing boxes. */
-
-/**
- * Escapes control and formatting characters. A server's error message or a name from the network must not be able to
- * move the cursor, change colours or forge another line.
- */
-export function sanitize(text: string): string {
-  return text.replaceAll(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) => {
-    const hex = character.codePointAt(0)?.toString(16) ?? "";
-    return `\\u${hex.padStart(4, "0")}`;
-  });
-}
+/** Text helpers for the terminal: formatting times, wrapping lines and drawing boxes. */
 
 /** `2025/01/27 01:51:23 PM UTC`: the time of a STATUS row in `timeZone` (an IANA name). */
 export function formatStatusTime(wallMs: number, timeZone: string): string {

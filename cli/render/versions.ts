@@ -2,7 +2,7 @@
 import { RELEASE, UPGRADE_COORDINATOR } from "#shared/domain/version.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { agentVersions } from "#shared/protocol/versions.ts";
-import { sanitize } from "./text.ts";
+import { sanitize } from "#shared/domain/sanitize.ts";
 
 /**
  * Says why agents may be silent if the coordinator is older than this console; otherwise returns "". A coordinator

@@ -4,7 +4,7 @@
  * The token changes first, then the CA, and then the hosts' secrets. Spec: TOKEN-9
  */
 import { randomBytes } from "node:crypto";
-import { isPairActive, type CoordinatorAddress } from "#shared/domain/standby.ts";
+import { isPairActive } from "#shared/domain/standby.ts";
 import { readIfReadable } from "#shared/io/read-file.ts";
 import { parseCertificates, getFingerprint, inspectCertificates, applyCaRotation } from "#shared/net/certificates.ts";
 import { createHttpTarget } from "#shared/net/http-target.ts";
@@ -15,6 +15,7 @@ import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import { waitForConfirmations } from "./confirmation.ts";
 import type { Coordinators, CoordinatorInfo } from "./coordinators.ts";
+import type { CoordinatorAddress } from "#shared/domain/messages.ts";
 
 /**
  * Returns the first of `paths` that exists on this host and contains `text`. Callers use it to check that this console

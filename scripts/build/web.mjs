@@ -14,7 +14,7 @@ const SOURCES = [
   "shared/domain",
   "shared/protocol",
   "cli/render",
-  "cli/stream-text.ts",
+  "shared/net/stream-text.ts",
   "package-lock.json",
   "scripts/build",
 ];

@@ -15,10 +15,10 @@ import {
   type StandbyFile,
   whyPairUnusable,
 } from "#shared/net/seed.ts";
-import { zAddress } from "#shared/protocol/wire.ts";
 import { CannotStart } from "./config.ts";
 import { writeDataFile } from "./data-folder.ts";
 import { parseCertificates, getFingerprint, applyCaRotation } from "#shared/net/certificates.ts";
+import { zAddress } from "#shared/domain/wire/common.ts";
 
 const zStandbyFile = z.object({
   id: z.int(),

@@ -4,39 +4,8 @@
  */
 import type { MemberName } from "./names.ts";
 import { formatUtcDateTime } from "./utc.ts";
-
-export const MAX_ARCHIVE_REPORT = { windows: 8, detail: 1_000 } as const;
-
-/** A period in which every point in time can be recovered. */
-export interface RecoveryWindow {
-  fromWallMs: number;
-  toWallMs: number;
-}
-
-/**
- * A host's view of the backups and the archive. The coordinator uses `windows` and `gap` only from the primary, and
- * the rest from any member.
- */
-export interface ArchiveReport {
-  /** The newest recovery windows, oldest first. */
-  windows: RecoveryWindow[];
-  /** Set while this host cannot write to the archive or cannot read it. */
-  failing: { forMs: number; detail: string } | null;
-  /**
-   * Set if the archive misses log after the newest usable backup, or if no backup matches the log, and this agent has
-   * not filled the gap.
-   */
-  gap: { detail: string } | null;
-  /** The time that the newest backup in this host's storage records; 0 if there is none. */
-  newestBackupWallMs?: number | undefined;
-  /** How long ago the host observed `windows` and `gap`. */
-  ageMs: number;
-  /**
-   * The epoch in which the host was the primary when it observed `windows` and `gap`; absent if it was not the primary.
-   * The agent fills this in, not the code that watches the archive.
-   */
-  epoch?: number | undefined;
-}
+import { MAX_ARCHIVE_REPORT } from "./wire/limits.ts";
+import type { RecoveryWindow, ArchiveReport } from "./messages.ts";
 
 /**
  * What the running coordinator instance knows about the archive. Fields that end in `At` are on this instance's clock.

@@ -2,29 +2,12 @@
  * The backup types that agents and the coordinator share. The coordinator decides only when and on
  * which member a backup runs. The host's own configuration names the backup tool.
  */
-import type { ArchiveReport, ArchiveSummary } from "./archive.ts";
+import type { ArchiveSummary } from "./archive.ts";
 import type { JobRecord } from "./jobs.ts";
 import type { MemberName } from "./names.ts";
+import type { BACKUP_TOOLS } from "./wire/limits.ts";
 
-export const BACKUP_TOOLS = ["pgbackrest", "mariadb-backup", "clone", "command"] as const;
 export type BackupTool = (typeof BACKUP_TOOLS)[number];
-
-/** What a poll reports about backups. Only a host whose configuration names a backup tool sends this. */
-export interface BackupReport {
-  tool: BackupTool;
-  /** Whether the tool can back up this server only while it is the primary. */
-  needsPrimary: boolean;
-  /** Whether the agent supports `provision` with `fromBackup`. */
-  canRestore: boolean;
-  /** An id that changes whenever the host's timer requests a backup; absent if there was no recent request. */
-  due?: string | undefined;
-  /** Absent if the host does not watch an archive, or has not read it yet. */
-  archive?: ArchiveReport | undefined;
-  /**
-   * Whether systemd's backup timer is running; absent if there is no such timer, or systemd does not report it.
-   */
-  hasTimer?: boolean | undefined;
-}
 
 /** The backup state that the coordinator stores. */
 export interface Backups {

@@ -2,7 +2,7 @@
  * What the coordinator stores for `rex config`: the servers' configuration, the rollout of a change, and its events.
  */
 import type { MemberName } from "./names.ts";
-import type { ConfigDocument } from "./server-config.ts";
+import type { ConfigDocument } from "./messages.ts";
 
 export interface ConfigState {
   /** The configuration document that every member should have, until its turn in a change begins. */

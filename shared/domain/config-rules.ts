@@ -4,7 +4,8 @@
  */
 import { settingKind } from "./host-settings.ts";
 import type { EngineName } from "./position.ts";
-import { type ConfigContent, MAX_CONFIG } from "./server-config.ts";
+import type { ConfigContent } from "./messages.ts";
+import { MAX_CONFIG } from "./wire/limits.ts";
 
 export interface ConfigEdit {
   /** Null removes a setting. */

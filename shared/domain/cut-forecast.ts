@@ -2,42 +2,12 @@
  * Predicts which open sessions a switch or a failover would cut, from what connectors know without querying those sessions.
  * Spec: KEEP-6
  */
-import {
-  CUT_REASONS,
-  type CutCount,
-  findCutRemedy,
-  describeCutReason,
-  formatCutCount,
-  sumCuts,
-} from "./kept-sessions.ts";
+import { CUT_REASONS, findCutRemedy, describeCutReason, formatCutCount, sumCuts } from "./kept-sessions.ts";
 import type { HostName, MemberName } from "./names.ts";
+import type { WouldCut, FailoverForecast, CutForecast } from "./messages.ts";
 
 /** The reason given for every session of a connector that does not have `keep_sessions`. */
 export const NOT_KEPT = "not-kept";
-/** The maximum number of forecast entries in a poll. */
-export const MAX_FORECAST_ENTRIES = 500;
-
-export interface WouldCut extends CutCount {
-  /**
-   * Set for readers on a replica, which are cut only by a switch to this member. Absent for sessions that every switch
-   * cuts.
-   */
-  target?: MemberName | undefined;
-}
-
-export interface CutForecast {
-  keepsSessions: boolean;
-  /** Entries with a count of 0 are left out. */
-  wouldCut: WouldCut[];
-  /** Absent if the connector does not keep sessions in a failover. */
-  failover?: FailoverForecast | undefined;
-}
-
-/** What a failover that loses nothing would do to the writers' open sessions, if they were idle. */
-export interface FailoverForecast {
-  kept: number;
-  cut: CutCount[];
-}
 
 export interface ExplainedCut extends WouldCut {
   /** Why the sessions are cut, as a clause. For an unknown reason this is the reason's code. */

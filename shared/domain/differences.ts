@@ -7,7 +7,8 @@ import { settingKind } from "./host-settings.ts";
 import { type LoginRule, formatLoginRule, findRejectedLogins } from "./login-rules.ts";
 import type { MemberName } from "./names.ts";
 import type { EngineName } from "./position.ts";
-import { HASH_PREFIX, type ServerProfile } from "./server-profile.ts";
+import { HASH_PREFIX } from "./server-profile.ts";
+import type { ServerProfile } from "./messages.ts";
 
 /**
  * The effects of a difference, worst first.

@@ -5,33 +5,12 @@
 import type { MemberName } from "./names.ts";
 import { pluralize } from "./plural.ts";
 
-/** The maximum number of addresses in a poll's lists, and the maximum length of each text in characters. */
-export const MAX_CLIENTS = { addresses: 50, text: 80 } as const;
-
 /**
  * A session is *lasting* if it is at least `minAgeMs` old, and its client has sent something within `maxIdleMs`. The
  * age ensures that its connector has reported it, and the activity that it is not left over from a lost host.
  * Spec: SWITCH-13
  */
 export const LASTING = { minAgeMs: 5_000, maxIdleMs: 20_000 } as const;
-
-/** The client sessions of a primary that come from one address. */
-export interface ClientGroup {
-  /** As the server shows it. Empty for the Unix socket. */
-  address: string;
-  /** The names of the users, separated by commas. */
-  users: string;
-  count: number;
-  lasting: number;
-}
-
-/** What is needed to recognise a connector's sessions on a server. */
-export interface ConnectorOrigin {
-  /** The addresses of the connector's host, except those of the loopback interface. */
-  addresses: string[];
-  /** The most sessions that the connector has recently had with one server. */
-  peak: number;
-}
 
 /** Of the `total` sessions from `address`, at least `count` do not come through a connector. */
 export interface DirectSessions {

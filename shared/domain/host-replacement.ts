@@ -3,15 +3,7 @@
  * replication stream are told apart from the old host's.
  */
 import { type MemberName } from "./names.ts";
-
-/**
- * Keys of `agent.toml`, such as `monitoring.port`, with their values. Null means that the key is set, but its value is
- * not sent.
- */
-export type AgentKeys = Record<string, string | number | boolean | null>;
-
-/** The limits of `AgentKeys`: the number of keys, and the length of a name and of a value in characters. */
-export const MAX_AGENT_KEYS = { count: 64, name: 64, value: 512 } as const;
+import type { AgentKeys } from "./messages.ts";
 
 export interface InheritedConfig {
   keys: AgentKeys;
@@ -32,8 +24,6 @@ export function buildCopyIncarnation(random: string): string {
 export function isCopyIncarnation(incarnation: string): boolean {
   return incarnation.startsWith(COPY_PREFIX);
 }
-
-export const STREAM_TAG = /^[0-9a-f]{6}$/;
 
 /**
  * Builds the name under which a member's server streams and acknowledges commits. A replacement host adds a tag to the

@@ -1,5 +1,5 @@
 /** What a connector with `keep_sessions` reports about moving its sessions in a switch or a failover. */
-import type { Epoch } from "./reign.ts";
+import type { CutCount } from "./messages.ts";
 
 /** Why a session did not move. */
 export const CUT_REASONS = {
@@ -55,29 +55,6 @@ export function describeCutReason(reason: string): string | undefined {
 /** Returns an empty string if no remedy is known. */
 export function findCutRemedy(reason: string): string {
   return Object.entries(CUT_REMEDIES).find(([known]) => known === reason)?.[1] ?? "";
-}
-
-/** What happened to a connector's sessions in the latest switch or failover. */
-export interface SessionMoves {
-  /** The epoch in which the switch began, or that the failover has ended. */
-  epoch: Epoch;
-  /**
-   * The switch's operation number, set once the connector has prepared for that switch: it has read the database's
-   * catalogs and saved the state of the idle sessions.
-   */
-  preparedFor?: number | undefined;
-  /** Sessions that may still move, and need their old server for that. */
-  leaving: number;
-  /** Sessions whose state is saved, and that wait for their next server. */
-  parked: number;
-  moved: number;
-  cut: CutCount[];
-}
-
-/** `reason` is a plain string, because a newer agent may report reasons that `CUT_REASONS` does not have. */
-export interface CutCount {
-  reason: string;
-  count: number;
 }
 
 /** Adds up the counts of each reason. */

@@ -1,5 +1,4 @@
-/** The processes of a host whose health the agent reports. The report is only displayed: no decision depends on it. */
-export const PROCESS_NAMES = ["agent", "connector", "backup"] as const;
+import type { PROCESS_NAMES, PROCESS_PROBLEMS } from "./wire/limits.ts";
 export type ProcessName = (typeof PROCESS_NAMES)[number];
 
 export const PROCESS_NOUNS: Record<ProcessName, string> = {
@@ -8,7 +7,6 @@ export const PROCESS_NOUNS: Record<ProcessName, string> = {
   backup: "the backup process",
 };
 
-export const PROCESS_PROBLEMS = ["silent", "not-listening", "restarted", "fault"] as const;
 export type ProcessProblem = (typeof PROCESS_PROBLEMS)[number];
 
 export type ProcessProblems = Partial<Record<ProcessName, ProcessProblem>>;

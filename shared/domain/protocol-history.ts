@@ -9,6 +9,8 @@
 // - Polls name the unlogged tables that have rows (`UnloggedTables`), and report a cancelled wait (`cancelledUntil`).
 // - Replies say whether a MariaDB dataservice still has older agents (`hasOldAgents`).
 // - Polls report the server's TLS key (`serverKey`), and replies list the members' keys (`serverKeys`).
+// - The order for a job of a major upgrade, and its result, have fields of their own (`upgrade`).
+// - Agents ignore advice that they do not know, so later versions need a constant here only for what is strict.
 
 /** Connectors ask the primary's agent before they send a cancel, unless their route has `isAsync`. */
 export const KNOWS_CANCEL_GUARD = 8;

@@ -1,10 +1,5 @@
 /** A coordinator and its standby: their addresses, and the status that they exchange. */
-
-export interface CoordinatorAddress {
-  url: string;
-  /** The certificates of the coordinator's CA, as PEM; null for a public CA, and for plain http. */
-  ca: string | null;
-}
+import type { CoordinatorAddress } from "./messages.ts";
 
 /** The two coordinators of a dataservice, as one of them stores them. Whichever is not active is the standby. */
 export interface StandbyPair {
@@ -38,10 +33,4 @@ export interface PairStatus {
    */
   number: number;
   version: number;
-}
-
-/** The addresses that agents poll. `id` is that of the pair. */
-export interface Coordinators {
-  id: number;
-  addresses: CoordinatorAddress[];
 }

@@ -120,8 +120,7 @@ function recommendTiming(
       `No tested timing is sure to outlast that, as the pause may have begun a poll earlier: find out what held up ${longest?.host}.`,
     );
   if (!isEnough && affordable !== timing) return offer("These hosts need a more tolerant timing.", affordable);
-  // If the current timing tolerates less than the default, offer the default too. This is how operators of a
-  // dataservice from an earlier version learn about it.
+  // If the current timing tolerates less than the default, offer the default too.
   const usual: TimingName[] = currentToleranceMs < toleranceMs(TIMINGS.default, durability) ? ["default"] : [];
   if (!isKnown) return offer("How short a timing these hosts can afford is known after 7 days.", ...usual);
   const others = new Set([affordable, ...usual].filter((name) => name !== timing));

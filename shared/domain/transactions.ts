@@ -2,39 +2,11 @@
  * The open transactions that a switch waits for or terminates. Their statements are never reported, because they may
  * contain secrets.
  */
+import { MAX_TRANSACTIONS } from "./wire/limits.ts";
+import type { Transaction, Transactions } from "./messages.ts";
 
 /** A transaction counts as long from this age on. */
 export const LONG_TRANSACTION_MS = 1_000;
-
-/** The maximum number of transactions that a poll lists, and the maximum length of each text in characters. */
-export const MAX_TRANSACTIONS = { named: 10, text: 80 } as const;
-
-export interface Transaction {
-  /** The server's number for its session: a pid, or a connection id. */
-  session: number;
-  user: string;
-  database: string;
-  /** PostgreSQL's `application_name`, or else the client's address. */
-  client: string;
-  ageMs: number;
-  /** Whether the session waits for its client. */
-  isIdle: boolean;
-}
-
-export interface Transactions {
-  count: number;
-  oldest: Transaction[];
-}
-
-/**
- * What a primary's agent is to do about long transactions before it prepares to stop. It reports the transactions older
- * than `minAgeMs` that outlasted the wait, or that it terminated.
- */
-export type TransactionOrder =
-  | { kind: "wait"; forMs: number; minAgeMs: number }
-  | { kind: "terminate"; minAgeMs: number }
-  /** Waits for the rollback of the transactions that the agent terminated last. */
-  | { kind: "await-rollback"; forMs: number };
 
 /** What a switch did about some transactions. `spared` means that the switch was refused because of them. */
 export type TransactionFate =

@@ -2,40 +2,6 @@
 import { formatDuration } from "./durations.ts";
 import type { MemberName } from "./names.ts";
 
-/**
- * What a host does for an upgrade. Each job can be repeated.
- *
- *   check    Looks for reasons against the upgrade. The primary's host also rehearses it.
- *   prepare  The same, and the primary's host makes the new cluster with `initdb`.
- *   enter    Stops the old server, points agent.toml to an empty directory and the new programs, and restarts the agent.
- *   convert  On the primary's host: fills that directory with `pg_upgrade --link`.
- *   link     On a replica's host: fills it with the primary's catalog, and links to the replica's own files.
- *   leave    Undoes `enter`. It deletes nothing.
- *   settle   Gives the service unit to the version in use. The primary's host also renews statistics and the archive.
- *   discard  Deletes the new version's directories, unless they are in use.
- *   finish   Deletes the old version's directories, unless they are in use.
- */
-const UPGRADE_JOBS = ["check", "prepare", "enter", "convert", "link", "leave", "settle", "discard", "finish"] as const;
-export type UpgradeJob = (typeof UPGRADE_JOBS)[number];
-
-export interface UpgradeOrder {
-  job: UpgradeJob;
-  /** The new major version. The coordinator never names a path. */
-  to: number;
-  primary: MemberName;
-}
-
-/** A reply names a job by its id alone. `serial` makes the id new, so that the host runs the job again. */
-export function formatUpgradeOrder({ job, to, primary }: UpgradeOrder, serial: number): string {
-  return [job, to, serial, primary].join(".");
-}
-
-export function parseUpgradeOrder(id: string): UpgradeOrder | null {
-  const [, name, to, primary = ""] = /^(\w+)\.(\d{2,3})\.\d+\.(.+)$/.exec(id) ?? [];
-  const job = UPGRADE_JOBS.find((each) => each === name);
-  return job ? { job, to: Number(to), primary } : null;
-}
-
 export type UpgradeFailure =
   /** A host has found a reason against the upgrade, and nothing has changed. */
   | "upgrade-refused"

@@ -1,8 +1,6 @@
 /** Collects the warnings that tools print during a backup, a restore or a copy, and passes them on to the operator. */
 import { redactPasswords } from "./secret-text.ts";
-
-/** The maximum number of reported warnings, and the maximum length of each in characters. */
-export const MAX_WARNINGS = { count: 6, text: 300 } as const;
+import { MAX_WARNINGS } from "./wire/limits.ts";
 
 const MORE = "there were more warnings: the agent's log has them";
 const SEPARATOR = "; WARNING: ";

@@ -2,37 +2,6 @@
 import type { MemberName } from "./names.ts";
 import { formatUtcDateTime } from "./utc.ts";
 
-/**
- * Whether another manager can move the primary, as seen from one host.
- * - `acting`: it can.
- * - `paused`: a manager runs, but reports that it moves nothing.
- * - `none`: the host was searched, and has no other manager.
- * - `unknown`: the host cannot tell, as with a manager that runs elsewhere.
- */
-export const MANAGER_STATES = ["acting", "paused", "none", "unknown"] as const;
-
-export interface OtherManager {
-  state: (typeof MANAGER_STATES)[number];
-  /** Such as `Patroni`; empty if none is known. */
-  name: string;
-  /** How to stop the manager from acting, such as "type `patronictl pause --wait`"; empty if that is not known. */
-  remedy: string;
-}
-
-/** What a member's agent reports about its host. */
-export interface HostWatch {
-  /** What keeps the agent from managing its server, each entry with its remedy. Empty if the host is ready. */
-  lacks: string[];
-  manager: OtherManager;
-}
-
-export interface WatchReport extends HostWatch {
-  /** The address from which the server is configured to replicate; null if there is none. */
-  source: { host: string; port: number } | null;
-}
-
-export const MAX_WATCH = { lacks: 8, text: 500, name: 64 } as const;
-
 /** What the coordinator stores for a watched dataservice. Its size does not grow over time. */
 export interface WatchState {
   /** The member that was last seen to be the only writable one; null before the first. */

@@ -1,9 +1,9 @@
 /** Parses and inspects a coordinator's certificates, on the client's side. */
 import { X509Certificate } from "node:crypto";
-import type { TrustedCas } from "../domain/secrets.ts";
 import { readChain } from "./chain.ts";
 import { dial } from "./dial.ts";
 import { startTlsClient, type HttpTarget } from "./http-target.ts";
+import type { TrustedCas } from "../domain/messages.ts";
 
 /** Parses the certificates in a PEM text. Returns an empty list if any of them is invalid. */
 export function parseCertificates(pem: string): X509Certificate[] {

@@ -1,8 +1,9 @@
 /** Seeds the data folder of a new coordinator with the secrets of another one, for a restore, a move or a standby. */
 import { createHash } from "node:crypto";
-import type { CoordinatorAddress, StandbyPair } from "../domain/standby.ts";
+import type { StandbyPair } from "../domain/standby.ts";
 import { isLoopback } from "./proxy.ts";
 import { isSafeReferral } from "./http-target.ts";
+import type { CoordinatorAddress } from "../domain/messages.ts";
 
 export const SECRETS_FILE = "secrets.json";
 /** The key and the certificate of the coordinator's own CA. */

@@ -5,10 +5,12 @@ import type { ReceivedCode } from "../domain/problems/meanings.ts";
 import * as z from "zod";
 import { SEVERITIES } from "../domain/problems/declare.ts";
 import { type Settings, SETTING_KEYS, SETTINGS, type SettingRow } from "../domain/settings.ts";
-import { zEndpoint, zName, zOtherManager, zPosition, zTransaction } from "./wire.ts";
 import { type CommandName, OPERATOR_COMMANDS } from "../domain/commands.ts";
 import { zBackupSummary } from "./backups.ts";
 import { CONFIG_FIELDS } from "./config.ts";
+import { zEndpoint, zName, zPosition } from "../domain/wire/common.ts";
+import { zOtherManager } from "../domain/wire/host.ts";
+import { zTransaction } from "../domain/wire/commands.ts";
 
 const MAX_MS = 86_400_000;
 
@@ -688,3 +690,6 @@ export type EventLine = z.infer<typeof zEvent>;
 export type Events = z.infer<typeof zEvents>;
 export type Sample = z.infer<typeof zSample>;
 export type Samples = z.infer<typeof zSamples>;
+
+/** A command as it is sent; `force` is false by default. */
+export type CommandRequest = z.input<typeof zOperatorCommand>;

@@ -1,7 +1,7 @@
 /** The HTTP API's schemas for backups. */
 import * as z from "zod";
 import type { ListedJobKind } from "../domain/jobs.ts";
-import { zName } from "./wire.ts";
+import { zName } from "../domain/wire/common.ts";
 
 /** For each kind of job, the last segment of its path, which is also the name of the list in the response. */
 export const JOB_LISTS = { backup: "backups", verify: "verifications" } as const satisfies Record<

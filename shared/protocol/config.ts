@@ -1,56 +1,15 @@
-/**
- * The schemas of the servers' configuration in polls, replies and the HTTP API, and the transcript of a configuration
- * change.
- */
+/** The schemas of the servers' configuration in the HTTP API, and the transcript of a configuration change. */
 import * as z from "zod";
 import type { ConfigEnd, ConfigEvent } from "../domain/config-change.ts";
-import { MAX_CONFIG } from "../domain/server-config.ts";
-
-const zSettingName = z.string().max(MAX_CONFIG.name);
-const zValue = z.string().max(MAX_CONFIG.value);
-const zRules = z.array(z.string().max(MAX_CONFIG.hbaLine)).max(MAX_CONFIG.hbaLines);
-const zVersion = { number: z.int().min(0), wallMs: z.int().min(0) };
-const zContent = { settings: z.record(zSettingName, zValue), hba: zRules };
-const zOrderId = z.string().min(1).max(100);
-
-const zDocument = z
-  .strictObject({ ...zVersion, ...zContent })
-  .refine(({ settings, hba }) => JSON.stringify({ settings, hba }).length <= MAX_CONFIG.json, "is too large");
-
-const zOutcome = z.union([
-  z.strictObject({
-    ok: z.literal(true),
-    awaitsRestart: z.array(zSettingName).max(2 * MAX_CONFIG.settings),
-    overridden: z
-      .array(z.strictObject({ name: zSettingName, by: z.string().max(MAX_CONFIG.by) }))
-      .max(MAX_CONFIG.named),
-  }),
-  z.strictObject({
-    ok: z.literal(false),
-    code: z.string().max(MAX_CONFIG.code),
-    detail: z.string().max(MAX_CONFIG.detail),
-  }),
-]);
-
-export const zConfigReport = z.strictObject({
-  ...zVersion,
-  run: z.strictObject({ id: zOrderId, outcome: zOutcome.optional() }).optional(),
-  document: zDocument.optional(),
-});
-
-export const zConfigOrder = z.strictObject({
-  id: zOrderId,
-  action: z.enum(["try", "apply", "tell"]),
-  document: zDocument.optional(),
-});
+import { zSettingName, zSettingValue, zConfigContent } from "../domain/wire/configuration.ts";
 
 /** The fields of the commands `config` and `config-undo`. */
 export const CONFIG_FIELDS = {
   settings: z
-    .record(zSettingName, zValue.nullable())
+    .record(zSettingName, zSettingValue.nullable())
     .optional()
     .describe("the values as text; null removes a setting, and what is left out stays"),
-  hba: zRules.optional().describe("replaces all lines that are kept for pg_hba.conf"),
+  hba: zConfigContent.shape.hba.optional().describe("replaces all lines that are kept for pg_hba.conf"),
   restart: z.boolean().default(false).describe("servers may be restarted, the primary's by a switch"),
 };
 

@@ -1,6 +1,6 @@
 /** The schemas for copies of a coordinator's storage, which are made for its standby, for a move, and for a backup. */
 import * as z from "zod";
-import { zAddress, zName } from "./wire.ts";
+import { zAddress, zName } from "../domain/wire/common.ts";
 
 /**
  * A request with this header must be answered by the active coordinator. A standby refuses it, instead of answering

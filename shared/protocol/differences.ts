@@ -1,7 +1,7 @@
 /** `GET /v1/dataservices/{s}/differences`: how the configuration of each member's server differs from the primary's. */
 import * as z from "zod";
 import { DIFFERENCE_EFFECTS } from "../domain/differences.ts";
-import { zName } from "./wire.ts";
+import { zName } from "../domain/wire/common.ts";
 
 const zDifference = z.strictObject({
   name: z.string().describe("a setting, pg_hba.conf, pg_ident.conf, or a name such as extension:postgis"),

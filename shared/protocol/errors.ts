@@ -1,5 +1,5 @@
 import type { ShownLoss } from "../domain/commands.ts";
-import type { CoordinatorAddress } from "../domain/standby.ts";
+import type { CoordinatorAddress } from "../domain/messages.ts";
 
 /**
  * Every error of the HTTP API: its stable code, its status, and whether a retry can help. Codes are never renamed, but

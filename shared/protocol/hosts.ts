@@ -1,7 +1,8 @@
 /** The HTTP API's schemas for the hosts of a dataservice: members, and hosts that run only a connector. */
 import * as z from "zod";
-import { STREAM_TAG } from "../domain/host-replacement.ts";
-import { zAgentKeys, zName, zEndpoint, zServerKey } from "./wire.ts";
+import { STREAM_TAG } from "../domain/wire/limits.ts";
+import { zAgentKeys } from "../domain/wire/host.ts";
+import { zName, zEndpoint, zServerKey } from "../domain/wire/common.ts";
 
 const zPriority = z.int().min(0).max(1_000);
 

@@ -1,9 +1,9 @@
 /** `GET /v1/dataservices/{s}/readiness`: whether a failover would succeed now, and what it would do. */
 import * as z from "zod";
-import { zName } from "./wire.ts";
 import { zProblemLine } from "./api.ts";
 import { zBackupSummary } from "./backups.ts";
 import { zTolerance } from "./tolerance.ts";
+import { zName } from "../domain/wire/common.ts";
 
 const zFinding = zProblemLine.extend({
   /** With the code `host-check`: the name of that line in `rex agent --check`. */

@@ -1,44 +1,7 @@
-/** The schemas for the rotation of secrets, in polls, replies and the HTTP API. */
+/** The schemas for the rotation of secrets, in the HTTP API. */
 import * as z from "zod";
-import { DATASERVICE_SECRETS, MAX_SECRETS_WAIT_CHARS, ROTATION_STAGES } from "../domain/secrets.ts";
-
-/** A host that has missed more CA changes than this must join again. */
-export const MAX_REPLACED_CAS = 200;
-
-const zPem = z.string().min(1).max(65_536);
-const zRevision = z.string().max(64);
-/**
- * Only hexadecimal digits are allowed, because passwords and keys are written into files and SQL statements without
- * escaping.
- */
-const zHex = z.string().regex(/^[\da-f]{16,64}$/);
-
-export const zTrust = z.strictObject({ ca: zPem, replaces: z.array(zHex).max(MAX_REPLACED_CAS) });
-
-export const zSecretsOrder = z.strictObject({
-  revision: zRevision,
-  token: z
-    .string()
-    .regex(/^[\w.-]{1,255}$/)
-    .optional(),
-  peerKeys: z.array(zHex).max(2),
-  trust: zTrust.optional(),
-  password: z
-    .strictObject({
-      wanted: zHex,
-      former: zHex.optional(),
-      endsSessions: z.literal(true).optional(),
-      primary: z.strictObject({ host: z.string().max(255), port: z.int() }).optional(),
-    })
-    .optional(),
-  connectorCa: zHex.optional(),
-});
-
-export const zSecretsReport = z.strictObject({
-  revision: zRevision,
-  waits: z.string().max(MAX_SECRETS_WAIT_CHARS).optional(),
-  hasOwnLogin: z.literal(true).optional(),
-});
+import { DATASERVICE_SECRETS, ROTATION_STAGES } from "../domain/secrets.ts";
+import { zTrust } from "../domain/wire/secrets.ts";
 
 const zSecrets = z.array(z.enum(DATASERVICE_SECRETS)).max(DATASERVICE_SECRETS.length);
 
@@ -87,8 +50,8 @@ export const zOwnSecretsChange = z.strictObject({
     .max(2)
     .optional()
     .describe("those that are accepted. The coordinator itself uses the first"),
-  trusted: zPem.optional().describe("the certificates for ca.pem"),
-  authority: zPem.optional().describe("the key and certificate of the CA that signs from now on"),
+  trusted: zTrust.shape.ca.optional().describe("the certificates for ca.pem"),
+  authority: zTrust.shape.ca.optional().describe("the key and certificate of the CA that signs from now on"),
   isAlone: z.literal(true).optional().describe("it has no standby, and stops speaking to a former one"),
 });
 export type OwnSecretsChange = z.infer<typeof zOwnSecretsChange>;

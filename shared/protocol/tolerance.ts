@@ -3,7 +3,7 @@
  * have come to that limit.
  */
 import * as z from "zod";
-import { zName } from "./wire.ts";
+import { zName } from "../domain/wire/common.ts";
 
 const zSilence = z.strictObject({
   ms: z.number().describe("how much later than it was due the host's poll came"),

@@ -5,18 +5,19 @@
  * The API renders it rather than the console, so that other clients get the text too, and a change of wording also
  * applies to old operations.
  */
-import { type CutCount, formatCutCount, findCutRemedy } from "../domain/kept-sessions.ts";
+import { formatCutCount, findCutRemedy } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";
 import { DIRECT_SESSIONS_REMEDY, type DirectSessions, formatDirectSessions } from "../domain/direct-sessions.ts";
-import { formatUnloggedTables, type LogPoint, type UnloggedTables } from "../domain/messages.ts";
+import {
+  formatUnloggedTables,
+  type LogPoint,
+  type UnloggedTables,
+  type CutCount,
+  type Transactions,
+} from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
 import { type LogAmount, parseLsn, type Lsn } from "../domain/position.ts";
-import {
-  formatSessionLines,
-  type TransactionFate,
-  formatTransactionLines,
-  type Transactions,
-} from "../domain/transactions.ts";
+import { formatSessionLines, type TransactionFate, formatTransactionLines } from "../domain/transactions.ts";
 import { splitWarningLines } from "../domain/warnings.ts";
 import type { ConfigEvent } from "../domain/config-change.ts";
 import { CONFIG_LINES } from "./config.ts";

@@ -3,7 +3,8 @@
  * both its seed and the Worker's secret, so neither a stolen secret nor a copy of the storage reveals it alone.
  */
 import { randomBytes } from "node:crypto";
-import type { DataserviceSecret, RotationStage, TrustedCas } from "#shared/domain/secrets.ts";
+import type { DataserviceSecret, RotationStage } from "#shared/domain/secrets.ts";
+import type { TrustedCas } from "#shared/domain/messages.ts";
 
 export interface Keyring {
   /**

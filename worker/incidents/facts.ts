@@ -164,7 +164,7 @@ export function recordLastWrite(record: IncidentRecord, state: ClusterState): vo
   const stoppedWallMs = toWallTime(live.at - (poll.outageMs ?? Infinity), state);
   if (poll.host === record.member && stoppedWallMs > record.fromWallMs) moveStart(record, stoppedWallMs);
   if (poll.logGrewMsAgo === undefined || poll.epochSeen > record.epoch) return;
-  // Agents before protocol version 7 date the growth by the probe that saw it, which can be a poll interval later.
+  // The growth is dated by the probe that saw it, which can be a poll interval later.
   const wallMs = toWallTime(sentAt - poll.logGrewMsAgo - computeCoarsenessMs(state), state);
   if (poll.host === record.member) record.logEndWallMs = wallMs;
   // A synchronous primary's log also grows from commits that still wait for acknowledgement, so its growth does not

@@ -1,9 +1,7 @@
 /** The stored form of an incident. `report.ts` turns it into text. */
 import type { FailoverCause } from "#shared/core/cluster/state/events.ts";
-import type { CutCount } from "#shared/domain/kept-sessions.ts";
-import type { UnloggedTables } from "#shared/domain/messages.ts";
+import type { UnloggedTables, CutCount, ServerExit } from "#shared/domain/messages.ts";
 import type { EngineName, LogAmount, Lsn } from "#shared/domain/position.ts";
-import type { ServerExit } from "#shared/domain/server-exit.ts";
 
 export type IncidentCause =
   | FailoverCause

@@ -4,13 +4,13 @@ import { formatDurationInTwoUnits } from "#shared/domain/durations.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { withFullStop } from "#shared/domain/problems/declare.ts";
 import { DAY_MS } from "#shared/domain/tolerance.ts";
-import type { ExitSign } from "#shared/domain/server-exit.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { formatRequester } from "#shared/protocol/event-filter.ts";
 import type { Incident, IncidentLine, Incidents } from "#shared/protocol/incidents.ts";
 import { describeLoss } from "./loss-text.ts";
 import type { IncidentCause, IncidentRecord, Span } from "./record.ts";
 import { INCIDENTS_TRACKED, INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
+import type { ExitSign } from "#shared/domain/wire/limits.ts";
 
 const AVAILABILITY_WINDOW_MS = 30 * DAY_MS;
 

@@ -4,7 +4,7 @@
  *
  * The response is written in the same Durable Object event as the change, so the platform keeps both or neither. It is
  * encrypted, because it can contain a new token. The stored text has two lines of JSON: the response, and what the
- * hosts must confirm. Rows from earlier versions have only the first.
+ * hosts must confirm.
  */
 import type { ConfirmationWait } from "#shared/core/cluster/operations/confirmations.ts";
 import { refuse, type RpcResult, type Refused } from "../rpc-result.ts";

@@ -69,7 +69,7 @@ import { UNCONFIRMED_STANDBY } from "#shared/protocol/api.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { Copies, type CopyPurpose } from "./copies.ts";
 import { parseCopy, streamCopy } from "./copy-stream.ts";
-import { buildInitialState, listCreationWarnings, refuseSettingsChange, withRoomForMargin } from "./creation.ts";
+import { buildInitialState, listCreationWarnings, refuseSettingsChange } from "./creation.ts";
 import { type ConfirmedChange, Dataservice, type AppliedChange } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
 import { EventStreams } from "./event-stream.ts";
@@ -471,10 +471,9 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Changes some settings, and returns all of them. */
-  changeSettings(caller: Caller, requested: SettingsChange): RpcResult<SettingsInForce> {
+  changeSettings(caller: Caller, change: SettingsChange): RpcResult<SettingsInForce> {
     const found = this.#authorize(caller, "command");
     if (!found.ok) return found;
-    const change = withRoomForMargin(found.value.state.durable.settings, requested);
     const refused = refuseSettingsChange(found.value.state.durable, change);
     if (refused) return refused;
     const by = this.#rights.describeCaller(caller);

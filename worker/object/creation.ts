@@ -7,7 +7,6 @@ import {
   type Settings,
   type SettingProblem,
 } from "#shared/domain/settings.ts";
-import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import type { Create, Created, SettingsChange } from "#shared/protocol/api.ts";
 import { settingsAfter } from "#shared/core/cluster/requests/settings.ts";
 import { refuse, type Refused } from "../rpc-result.ts";
@@ -52,10 +51,7 @@ export function refuseCreation(create: Create): Refused | null {
     : null;
 }
 
-/**
- * Returns warnings for settings that contradict each other. Such settings are still accepted, because the first release
- * accepts them. Spec: SETTING-1
- */
+/** Returns warnings for settings that contradict each other, which a creation accepts. Spec: SETTING-1 */
 export function listCreationWarnings(create: Create): Pick<Created, "warnings"> {
   const warnings = findConflicts(buildInitialSettings(create)).map(({ key, value, remedy }) => ({
     code: "settings-conflict",
@@ -67,37 +63,7 @@ export function listCreationWarnings(create: Create): Pick<Created, "warnings"> 
 
 export function buildInitialSettings(create: Create): Settings {
   const defaults = { ...DEFAULT_SETTINGS, autoRejoin: create.autoRejoin };
-  return settingsAfter(defaults, withRoomForMargin(defaults, create.settings));
-}
-
-/**
- * Maps the lease durations of the timing presets `default` and `distant` to the shorter ones that they had in version
- * 0.4.0.
- */
-const EARLIER_TTL_MS = new Map([
-  [TIMINGS.default.ttlMs, 5_000],
-  [TIMINGS.distant.ttlMs, 10_000],
-]);
-
-/**
- * Adds the shorter lease of version 0.4.0 to a settings change, if the change is valid only with that lease. This is
- * the case for a `marginMs` of nearly an hour. Spec: SETTING-1
- */
-export function withRoomForMargin(settings: Settings, change: SettingsChange): SettingsChange {
-  const ttlMs = EARLIER_TTL_MS.get(settings.ttlMs);
-  if (change.ttlMs !== undefined || ttlMs === undefined) return change;
-  const isValid = (tried: SettingsChange): boolean => checkSettings(settingsAfter(settings, tried)).length === 0;
-  const shorter = { ...change, ttlMs };
-  return !isValid(change) && isValid(shorter) ? shorter : change;
-}
-
-/**
- * Returns the conflicts that these settings would have with the defaults of version 0.4.0. Version 0.4.0 does not
- * refuse a later change of settings because of such an existing conflict, so this version must not either.
- */
-function earlierConflicts(settings: Settings): SettingProblem[] {
-  const keys = (["silentMs", "suspicionMs"] as const).filter((key) => settings[key] === DEFAULT_SETTINGS[key]);
-  return findConflicts({ ...settings, ...Object.fromEntries(keys.map((key) => [key, MEDIUM_SETTINGS[key]])) });
+  return settingsAfter(defaults, create.settings);
 }
 
 /**
@@ -121,13 +87,10 @@ export function buildInitialState(create: Create, wallMs: number): DurableState 
 
 /**
  * Returns a refusal if this change would make the settings invalid or contradictory, and null otherwise. A
- * contradiction that the defaults of version 0.4.0 would have had already refuses no change, because that version
- * accepts it. Spec: SETTING-1
+ * contradiction that they have already refuses no other change. Spec: SETTING-1
  */
 export function refuseSettingsChange(durable: Pick<DurableState, "settings">, change: SettingsChange): Refused | null {
-  const before = new Set(
-    [...findSettingProblems(durable.settings), ...earlierConflicts(durable.settings)].map(({ key }) => key),
-  );
+  const before = new Set(findSettingProblems(durable.settings).map(({ key }) => key));
   const isNew = ({ key }: SettingProblem): boolean => Object.hasOwn(change, key) || !before.has(key);
   const problem = findSettingProblems(settingsAfter(durable.settings, change)).find(isNew);
   if (!problem) return null;

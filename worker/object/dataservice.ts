@@ -15,8 +15,8 @@ import {
 import { refuseSuperseded } from "#shared/core/cluster/coordinators/installation.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import type { ClusterState, ClusterStep } from "#shared/core/cluster/state/state.ts";
-import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
+import type { ClusterState, ClusterStep, ClusterRequest } from "#shared/core/cluster/state/state.ts";
+import { type Clock, CoordinatorShell } from "#shared/core/cluster/shell.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
 import type { RpcResult, Refused } from "../rpc-result.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";

@@ -4,7 +4,7 @@
  * The coordinator sends the text with each event, so that an older console can show a newer kind.
  */
 import { formatSecondsToTenths } from "#shared/domain/durations.ts";
-import { formatUnloggedTables } from "#shared/domain/messages.ts";
+import { formatUnloggedTables, type LocalEvent } from "#shared/domain/messages.ts";
 import { formatCutCount } from "#shared/domain/kept-sessions.ts";
 import { formatDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { formatSessionLines, formatTransactionLines } from "#shared/domain/transactions.ts";
@@ -30,7 +30,6 @@ import {
 import { pickSiteFields } from "#shared/core/cluster/requests/site-failover.ts";
 import { formatDifference } from "#shared/domain/differences.ts";
 import { describeWatchedLoss } from "#shared/domain/watch.ts";
-import type { LocalEvent } from "#shared/domain/local-events.ts";
 import { formatUtcDateTime } from "#shared/domain/utc.ts";
 import { pluralize } from "#shared/domain/plural.ts";
 import { describeUpgradeEvent } from "#shared/domain/upgrade.ts";

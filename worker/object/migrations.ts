@@ -3,6 +3,7 @@
  * every change is a new one. The table `migrations` records which have been applied.
  */
 import { dropRowValues, withoutRowValues } from "#shared/domain/row-values.ts";
+import { completeState } from "./state-migration.ts";
 
 export interface Migration {
   id: number;
@@ -116,6 +117,7 @@ export const MIGRATIONS: readonly Migration[] = [
   // Version 0.7.0 would promote a member that lacks commits, and ignore the default durability.
   { id: 13, name: "the state of version 0.8.0", statements: [] },
   { id: 14, name: "no values of users' rows", statements: [], run: removeRowValues },
+  { id: 15, name: "every field of the state", statements: [], run: completeState },
 ];
 
 /** Cuts the stored messages of servers, and every sentence that was made of one. Spec: DATA-1 */

@@ -17,10 +17,10 @@ import { isDeciding } from "#shared/core/cluster/coordinators/installation.ts";
 import { promisedUntil } from "#shared/core/cluster/lease/promises.ts";
 import { silentSince } from "#shared/core/cluster/state/silence.ts";
 import type { ClusterState } from "#shared/core/cluster/state/state.ts";
-import type { Poll } from "#shared/domain/messages.ts";
-import { type PasswordOrder, ROTATION_STAGES, type SecretsOrder } from "#shared/domain/secrets.ts";
+import type { Poll, PasswordOrder, SecretsOrder } from "#shared/domain/messages.ts";
+import { ROTATION_STAGES } from "#shared/domain/secrets.ts";
 import { isPairActive } from "#shared/domain/standby.ts";
-import { MAX_REPLACED_CAS, type Rotation, type RotationRequest } from "#shared/protocol/rotation.ts";
+import type { Rotation, RotationRequest } from "#shared/protocol/rotation.ts";
 import { type RpcResult, refuse } from "../rpc-result.ts";
 import { type Keyring, newSeed, getActiveSeed, withRotation } from "../auth/keyring.ts";
 import type { Macs } from "../auth/mac.ts";
@@ -28,6 +28,7 @@ import type { StoredToken } from "../auth/token-table.ts";
 import { type Caller, newToken, type RotationEvent } from "../auth/token.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
+import { MAX_REPLACED_CAS } from "#shared/domain/wire/limits.ts";
 
 /** The minimum silence after which a host counts as away, so that a restart of its agent does not count. */
 const MIN_AWAY_MS = 10_000;

@@ -8,8 +8,7 @@
  * changing its version, also while the dataservice is only watched. Spec: SETTING-6
  */
 import { isSameStart } from "#shared/core/cluster/identity/duplicate-agents.ts";
-import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
-import type { ClusterState, ClusterStep, LiveHost } from "#shared/core/cluster/state/state.ts";
+import type { ClusterState, ClusterStep, LiveHost, ClusterRequest } from "#shared/core/cluster/state/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import type { HostName } from "#shared/domain/names.ts";
 import { toleranceMs } from "#shared/domain/timing.ts";

@@ -13,8 +13,7 @@
 import { isDeciding } from "#shared/core/cluster/coordinators/installation.ts";
 import { installationProblem } from "#shared/core/cluster/problems/dataservice.ts";
 import type { ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
-import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
-import type { ClusterState } from "#shared/core/cluster/state/state.ts";
+import type { ClusterState, ClusterRequest } from "#shared/core/cluster/state/state.ts";
 import { type WebhookMessage, retryDelayMs, sendWebhook } from "../webhooks/delivery.ts";
 import { composeDelivery } from "../webhooks/templates.ts";
 import type { StoredWebhook } from "../webhooks/webhook-table.ts";

@@ -11,10 +11,12 @@ import { TokenTable } from "../auth/token-table.ts";
 import { Outbox } from "../webhooks/outbox.ts";
 import { WebhookTable } from "../webhooks/webhook-table.ts";
 import type { LoggedEvent, StoredEvent } from "./events.ts";
-import { upgradeState, upgradeLease, type StoredState } from "./upgrade.ts";
+
 import { KeyringTable } from "../auth/keyring.ts";
 import { IncidentTable } from "../incidents/table.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
+import { settingsAfter } from "#shared/core/cluster/requests/settings.ts";
+import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 
 /** How many events are kept. Older ones are deleted in batches. */
 export const EVENTS_KEPT = 10_000;
@@ -114,21 +116,17 @@ export class Store {
     }
   }
 
-  /**
-   * Reads the stored state and lease. State that an older version has written is upgraded, so that an operation in
-   * progress can continue after an upgrade too. What a stored command lacks is filled in, or the command is left out,
-   * because an agent refuses a reply with a command that it cannot read, and with it the lease. Spec: SWITCH-8
-   */
+  /** Reads the stored state and lease. A setting that is newer than the state has its default. */
   load(): { durable: DurableState; lease: LeaseRecord | null } {
     const reigns = this.#sql
       .exec<{ body: string }>("SELECT body FROM reigns ORDER BY epoch")
       .toArray()
       .map(({ body }) => JSON.parse(body) as Reign);
-    const stored = JSON.parse(this.#sql.exec<{ body: string }>("SELECT body FROM state").one().body) as StoredState;
+    const stored = JSON.parse(this.#sql.exec<{ body: string }>("SELECT body FROM state").one().body) as DurableState;
     const { body } = this.#sql.exec<{ body: string | null }>("SELECT body FROM lease").one();
     return {
-      durable: { ...upgradeState(stored), reigns },
-      lease: body === null ? null : upgradeLease(JSON.parse(body) as LeaseRecord),
+      durable: { ...stored, settings: settingsAfter(DEFAULT_SETTINGS, stored.settings), reigns },
+      lease: body === null ? null : (JSON.parse(body) as LeaseRecord),
     };
   }
 

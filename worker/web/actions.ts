@@ -1,7 +1,6 @@
 /** The commands that the status page offers as buttons, with their console form and a description of their effects. */
 import { describeCutForecast } from "#shared/domain/cut-forecast.ts";
-import type { Status } from "#shared/protocol/api.ts";
-import type { CommandRequest } from "../../cli/client.ts";
+import type { Status, CommandRequest } from "#shared/protocol/api.ts";
 
 export interface PageAction {
   /** The command as it is typed in the console. */

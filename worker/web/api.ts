@@ -5,11 +5,10 @@
  * It is separate from the console's client, which validates each response because it may meet another version. The page
  * always comes from the coordinator that it calls, so the schemas would only make it larger.
  */
-import type { Dataservices, Events, OperationStatus, Samples, Status } from "#shared/protocol/api.ts";
+import type { Dataservices, Events, OperationStatus, Samples, Status, CommandRequest } from "#shared/protocol/api.ts";
 import type { ProblemDetails } from "#shared/protocol/errors.ts";
 import type { EventLog } from "#shared/protocol/follow-events.ts";
-import type { CommandRequest } from "../../cli/client.ts";
-import { streamText } from "../../cli/stream-text.ts";
+import { streamText } from "#shared/net/stream-text.ts";
 
 const RESPONSE_TIMEOUT_MS = 8_000;
 /** The event stream counts as broken after this silence. The coordinator sends the status every 2 s. */

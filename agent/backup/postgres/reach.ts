@@ -4,7 +4,6 @@
  */
 import { stat } from "node:fs/promises";
 import { extname, join } from "node:path";
-import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import {
   type PgbackrestInfo,
   isSameCluster,
@@ -27,6 +26,7 @@ import { type TimelineBranch, describeTimelineDoubt, findLastWrittenBranch, reco
 import { type RepositoryFile, WalListing } from "./listing.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
 import type { Job } from "../../os/job.ts";
+import type { RecoveryWindow } from "#shared/domain/messages.ts";
 
 /** How many segments are searched for a commit, backwards from the end of a gapless range of WAL. */
 export const MAX_SEARCHED = 64;

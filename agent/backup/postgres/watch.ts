@@ -3,7 +3,6 @@
  * far the archive should reach, so it also reports which times can be recovered. Spec: SLOT-2
  */
 import { join } from "node:path";
-import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { Lsn, Position } from "#shared/domain/position.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { repeat } from "../../os/wait.ts";
@@ -40,6 +39,7 @@ import { inTemporaryDirectory } from "./temporary.ts";
 import { walPath, findLastArchivedSegment } from "../../engine/postgres/archive/status.ts";
 import type { Job } from "../../os/job.ts";
 import { withoutArchiveCommands } from "../../engine/postgres/archive/command.ts";
+import type { ArchiveReport } from "#shared/domain/messages.ts";
 
 const TICK_MS = 1_000;
 const CHECK_EVERY_MS = { primary: 15_000, replica: 30_000 };

@@ -1,5 +1,6 @@
 /** Counts the sessions that have moved, and those that were cut, by reason. */
-import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
+import type { CutReason } from "#shared/domain/kept-sessions.ts";
+import type { CutCount } from "#shared/domain/messages.ts";
 
 export class MoveCounts {
   moved = 0;

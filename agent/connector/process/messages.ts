@@ -1,7 +1,6 @@
 /** What an agent and its connector processes send each other. */
 import type * as z from "zod";
-import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
-import type { ConnectorOrders, ConnectorReport, MemberKey, Route } from "#shared/domain/messages.ts";
+import type { ConnectorOrders, ConnectorReport, MemberKey, Route, SessionMoves } from "#shared/domain/messages.ts";
 import type { zConnector } from "../../config/keys.ts";
 import type { SessionQuestion, SessionAnswer } from "../../engine/session-state.ts";
 

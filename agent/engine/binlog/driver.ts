@@ -1,11 +1,5 @@
 /** The driver for one MariaDB or MySQL server. Everything that differs between the two is in its `Dialect`. */
-import {
-  type Endpoint,
-  type LogNeed,
-  MAX_HEALTH_REPORT,
-  type SwitchStopOptions,
-  type SyncSet,
-} from "#shared/domain/messages.ts";
+import type { Endpoint, LogNeed, SwitchStopOptions, SyncSet } from "#shared/domain/messages.ts";
 import { parseLsn } from "#shared/domain/position.ts";
 import { Deadline, withTimeout } from "../../os/deadline.ts";
 import { SpaceWatch } from "../space.ts";
@@ -22,7 +16,6 @@ import type {
   ClusterContext,
 } from "../engine.ts";
 import type {
-  BackgroundWork,
   CopyTask,
   Driver,
   OpenTransactions,
@@ -30,6 +23,7 @@ import type {
   SyncTask,
   TakeTailOptions,
   TaskContext,
+  BackgroundWork,
 } from "../driver.ts";
 import { Supervisor } from "../supervisor.ts";
 import { tryFindServerProcess, serverProcesses } from "../../os/processes.ts";
@@ -96,6 +90,7 @@ import type { EngineCheck } from "../requirements.ts";
 import { watchOwnKey } from "./connection/own-key.ts";
 import { isTlsOutdated } from "./replication/verified-stream.ts";
 import { DEFAULT_REPLICATION_USER } from "../configuration.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 /** The timeout of each clean-up step after a promotion. */
 const CLEAN_UP_TIMEOUT_MS = 10_000;

@@ -1,8 +1,8 @@
 /** The engine-specific steps of `rex config`. `keeper.ts` decides when to run them. Every method throws on failure. */
 import type { Logger } from "pino";
 import type { EngineName } from "#shared/domain/position.ts";
-import type { ConfigContent, OverriddenSetting } from "#shared/domain/server-config.ts";
 import type { Change } from "../../os/file-changes.ts";
+import type { ConfigContent, OverriddenSetting } from "#shared/domain/messages.ts";
 
 /** The title of the blocks that `rex config` keeps in the operator's files. */
 export const BLOCK_TITLE = "rex config";

@@ -7,13 +7,7 @@
  * fence, a freeze, a promotion or a start cancels a trial or a change, and never waits for it. Spec: APPLY-1
  */
 import { join } from "node:path";
-import {
-  type ConfigContent,
-  type ConfigDocument,
-  type ConfigOutcome,
-  isSameVersion,
-  NO_CONFIG,
-} from "#shared/domain/server-config.ts";
+import { isSameVersion, NO_CONFIG } from "#shared/domain/server-config.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { writeDurably } from "../../os/files.ts";
@@ -25,6 +19,7 @@ import type { Supervision } from "../driver.ts";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
 import { changedNames, type ConfigTask, type Configurer, type ConfigEffect } from "./configurer.ts";
 import { assertAllowed } from "./refusals.ts";
+import type { ConfigContent, ConfigDocument, ConfigOutcome } from "#shared/domain/messages.ts";
 
 const FILE = "server-config.json";
 const WATCH_EVERY_MS = 10_000;

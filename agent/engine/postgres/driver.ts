@@ -2,13 +2,7 @@
  * The driver for one PostgreSQL server. It carries out the supervisor's tasks, and owns the connections, the probe and
  * the background watchers.
  */
-import {
-  MAX_HEALTH_REPORT,
-  type Endpoint,
-  type LogNeed,
-  type LogPoint,
-  type SyncSet,
-} from "#shared/domain/messages.ts";
+import type { Endpoint, LogNeed, LogPoint, SyncSet } from "#shared/domain/messages.ts";
 import { commonPoint, parseLsn } from "#shared/domain/position.ts";
 import type {
   Engine,
@@ -21,7 +15,6 @@ import type {
   ClusterContext,
 } from "../engine.ts";
 import type {
-  BackgroundWork,
   CopyTask,
   Driver,
   OpenTransactions,
@@ -29,6 +22,7 @@ import type {
   SyncTask,
   TakeTailOptions,
   TaskContext,
+  BackgroundWork,
 } from "../driver.ts";
 import { StartProgress } from "../start-progress.ts";
 import { recoveryBytes } from "./host/recovery-progress.ts";
@@ -119,6 +113,7 @@ import { readProfile } from "./probe/profile.ts";
 import type { RawProfile } from "../raw-profile.ts";
 import { localTarget, remoteTarget } from "./server/targets.ts";
 import type { EngineCheck } from "../requirements.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 const POSITION_POLL_MS = 10;
 const POSITION_TIMEOUT_MS = 1_000;

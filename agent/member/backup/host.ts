@@ -3,7 +3,6 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "pino";
 import { clampArchiveReport } from "#shared/domain/archive.ts";
-import type { BackupReport } from "#shared/domain/backup.ts";
 import type { ListedJobKind } from "#shared/domain/jobs.ts";
 import { type BackupCapabilities, getBackupCapabilities, DUE_FILE } from "../../config/backup-keys.ts";
 import type { AgentConfig, ServerConfig } from "../../config/config.ts";
@@ -14,6 +13,7 @@ import { bootNowMs } from "../../os/clocks.ts";
 import { pollWhilePending } from "../../os/wait.ts";
 import type { ConflictingTask, JobDefinition } from "../jobs/runner.ts";
 import { BackupLink } from "./link.ts";
+import type { BackupReport } from "#shared/domain/messages.ts";
 
 /**
  * How long a request from the backup timer stays valid: long enough to survive a coordinator outage, but well under a

@@ -1,8 +1,9 @@
 /** Tracks what the coordinator needs to recognise this connector's sessions on a server. Spec: SWITCH-13 */
 import { networkInterfaces } from "node:os";
-import { type ConnectorOrigin, LASTING, MAX_CLIENTS } from "#shared/domain/direct-sessions.ts";
-import type { ConnectorReport } from "#shared/domain/messages.ts";
+import { LASTING } from "#shared/domain/direct-sessions.ts";
+import type { ConnectorReport, ConnectorOrigin } from "#shared/domain/messages.ts";
 import { Deadline } from "../../os/deadline.ts";
+import { MAX_CLIENTS } from "#shared/domain/wire/limits.ts";
 
 /** A server can still count a session as lasting after it has ended here, and the count takes time to be reported. */
 const PERIOD_MS = 2 * LASTING.maxIdleMs;

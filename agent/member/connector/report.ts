@@ -3,11 +3,10 @@
  * host. Spec: PROC-3
  */
 import * as z from "zod";
-import { MAX_FORECAST_ENTRIES } from "#shared/domain/cut-forecast.ts";
-import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
-import type { ConnectorReport } from "#shared/domain/messages.ts";
-import { zConnectorReport } from "#shared/protocol/wire.ts";
+import type { ConnectorReport, SessionMoves } from "#shared/domain/messages.ts";
 import type { ConnectorStatus } from "../../connector/process/messages.ts";
+import { MAX_FORECAST_ENTRIES } from "#shared/domain/wire/limits.ts";
+import { zConnectorReport } from "#shared/domain/wire/connector.ts";
 
 export const zConnectorStatus = z.object({
   build: z.string(),

@@ -7,13 +7,13 @@
  */
 import { join } from "node:path";
 import * as z from "zod";
-import type { CoordinatorAddress, Coordinators } from "#shared/domain/standby.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { formatBaseUrl, isSafeReferral } from "#shared/net/http-target.ts";
-import { zAddress, zCoordinators } from "#shared/protocol/wire.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { writeDurably } from "../../os/files.ts";
 import { applyCaRotation } from "#shared/net/certificates.ts";
+import type { CoordinatorAddress, Coordinators } from "#shared/domain/messages.ts";
+import { zAddress, zCoordinators } from "#shared/domain/wire/common.ts";
 
 const zKnown = z.strictObject({
   format: z.literal(1),

@@ -26,12 +26,13 @@ import {
   buildSignedFenceOrderText,
   buildSignedReplyText,
 } from "#shared/protocol/reply-signature.ts";
-import { zAddress, zReply } from "#shared/protocol/wire.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { giveUpAfter, rejectOnClose } from "../peer/signed-request.ts";
 import type { Detour } from "../peer/channel.ts";
 import { BadAnswer, classifyFailure, describeFailure, type PollOutcome } from "./failures.ts";
 import { readBody } from "../read-body.ts";
+import { zAddress } from "#shared/domain/wire/common.ts";
+import { zReply } from "#shared/domain/wire/reply.ts";
 
 /** Receives a reply that arrived after its poll's timeout. */
 export type OnLate = (outcome: Extract<PollOutcome, { kind: "reply" }>) => void;

@@ -1,8 +1,7 @@
 /** Polls the coordinator that replied last. While that one does not reply, it polls all known coordinators. */
 import type { LookupFunction } from "node:net";
 import type { Logger } from "pino";
-import type { Poll } from "#shared/domain/messages.ts";
-import type { CoordinatorAddress } from "#shared/domain/standby.ts";
+import type { Poll, CoordinatorAddress } from "#shared/domain/messages.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { Detour } from "../peer/channel.ts";
 import { skipRepeats } from "../../process/log.ts";

@@ -7,8 +7,7 @@
  */
 import type { Logger } from "pino";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
-import type { Reply } from "#shared/domain/messages.ts";
-import type { CoordinatorAddress } from "#shared/domain/standby.ts";
+import type { Reply, CoordinatorAddress } from "#shared/domain/messages.ts";
 
 /** `means` completes the sentence "the coordinator is unreachable: ...". `remedy` is what to check first. */
 export interface Explanation {

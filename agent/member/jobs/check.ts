@@ -5,13 +5,13 @@
 import { PassThrough } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
-import { zCheckResults } from "#shared/protocol/wire.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { JobDefinition } from "./runner.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { formatLastOutput, run } from "../../os/programs.ts";
 import { pause } from "../../os/wait.ts";
 import { getCompileCacheDirectory } from "../../process/compile-cache.ts";
+import { zCheckResults } from "#shared/domain/wire/jobs.ts";
 
 const PROGRAM = fileURLToPath(
   new URL(import.meta.url.endsWith(".ts") ? "../../tools/check/job-main.ts" : "check.cjs", import.meta.url),

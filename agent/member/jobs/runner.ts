@@ -3,23 +3,16 @@ import { join } from "node:path";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Logger } from "pino";
 import type { Task } from "#shared/core/member/state.ts";
-import {
-  JOB_KINDS,
-  JOB_NOUNS,
-  type JobKind,
-  type JobOrders,
-  type JobRun,
-  type JobRuns,
-  MAX_JOB_TEXT,
-  newJobRun,
-} from "#shared/domain/jobs.ts";
+import { JOB_NOUNS, type JobKind, newJobRun } from "#shared/domain/jobs.ts";
 import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { withWarning } from "#shared/domain/warnings.ts";
 import { readJsonIfReadable } from "#shared/io/read-file.ts";
-import { zJobRun } from "#shared/protocol/wire.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { pause } from "../../os/wait.ts";
 import { writeDurably } from "../../os/files.ts";
+import type { Reply, JobOrders, JobRun, JobRuns } from "#shared/domain/messages.ts";
+import { JOB_KINDS, MAX_JOB_TEXT } from "#shared/domain/wire/limits.ts";
+import { zJobRun } from "#shared/domain/wire/jobs.ts";
 
 /**
  * How long a switch waits for a job's database sessions to end. Without this wait, the switch would mistake them for
@@ -34,6 +27,7 @@ type JobFindings = Partial<Omit<JobRun, "id" | "state" | "code" | "warnings">>;
 
 export interface JobTask {
   id: string;
+  upgrade?: Reply["upgrade"];
   signal: AbortSignal;
   onProgress: (progress: JobFindings) => void;
   warn: (text: string) => void;
@@ -79,8 +73,8 @@ export class JobRunner {
    * Starts and cancels jobs according to the coordinator's newest reply. Each job runs once, and is cancelled when a
    * reply no longer lists it.
    */
-  applyOrders(orders: JobOrders = {}): void {
-    for (const slot of this.#slots) slot.applyOrder(orders[slot.kind]);
+  applyOrders(orders: JobOrders = {}, upgrade?: Reply["upgrade"]): void {
+    for (const slot of this.#slots) slot.applyOrder(orders[slot.kind], upgrade);
   }
 
   /**
@@ -137,7 +131,7 @@ class JobSlot {
     void this.#execute(this.run, () => Promise.reject(interrupted));
   }
 
-  applyOrder(id: string | undefined): void {
+  applyOrder(id: string | undefined, upgrade: Reply["upgrade"]): void {
     if (id === this.run?.id) return;
     this.end("cancelled", "the coordinator has withdrawn the order");
     // The job cannot start yet. Ignoring it now is safe, because a later reply asks for it again.
@@ -146,7 +140,7 @@ class JobSlot {
     if (id === undefined) return;
     const run = newJobRun(id);
     this.#record(run);
-    void this.#execute(run, this.work.run);
+    void this.#execute(run, (task) => this.work.run({ ...task, upgrade }));
   }
 
   end(code: TaskCode, detail: string): void {

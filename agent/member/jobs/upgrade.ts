@@ -4,7 +4,6 @@ import { stat } from "node:fs/promises";
 import type { Writable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import type { Logger } from "pino";
-import { parseUpgradeOrder } from "#shared/domain/upgrade.ts";
 import type { AgentConfig, ServerConfig } from "../../config/config.ts";
 import type { CopySource } from "../../engine/engine.ts";
 import { buildPostgresOptions } from "../../engine/options.ts";
@@ -25,9 +24,8 @@ interface UpgradeDeps {
 export function upgradeWork({ config, configPath, server, log, peers, onReconfigured }: UpgradeDeps): JobDefinition {
   return {
     yieldsTo: () => false,
-    run: async ({ id, signal, warn }) => {
-      const order = parseUpgradeOrder(id);
-      if (!order) throw new Error(`this agent does not know the job '${id}'`);
+    run: async ({ upgrade: order, signal, warn }) => {
+      if (!order) throw new Error("the coordinator is older than this agent: upgrade it first");
       const options = buildPostgresOptions(server, config.host, log);
       const { runUpgradeJob } = await import("../../engine/postgres/upgrade/jobs.ts");
       const fetchCatalog = async (into: Writable): Promise<void> => {

@@ -4,8 +4,8 @@
  */
 import { computeLogLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
 import { buildForecastSamples } from "#shared/domain/cut-forecast.ts";
-import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts";
-import { isInRecovery } from "#shared/domain/messages.ts";
+import { CUT_REASONS } from "#shared/domain/kept-sessions.ts";
+import { isInRecovery, type SessionMoves } from "#shared/domain/messages.ts";
 import { LOG_UNITS, positionNumber, getLogUnit } from "#shared/domain/position.ts";
 import { type Metric, buildEnumSamples, type MetricSample } from "#shared/protocol/prometheus.ts";
 import type { ConnectorIdentity } from "../connector/certificate/identity.ts";

@@ -10,8 +10,9 @@ import { join } from "node:path";
 import * as z from "zod";
 import type { Peer } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { zEndpoint, zName, zRoute } from "#shared/protocol/wire.ts";
 import { writeDurably } from "../../os/files.ts";
+import { zEndpoint, zName } from "#shared/domain/wire/common.ts";
+import { zRoute } from "#shared/domain/wire/connector.ts";
 
 /** Beyond this number, the oldest hosts that replies no longer name are dropped. */
 const MAX_PEERS = 256;

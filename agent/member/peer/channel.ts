@@ -15,7 +15,6 @@ import type {
   Upstream,
 } from "#shared/domain/messages.ts";
 import { TAIL_TIMEOUT_FACTOR } from "#shared/domain/timing.ts";
-import { zPromiseResponse, zServerKey } from "#shared/protocol/wire.ts";
 import { readJson } from "../../os/json.ts";
 import { Deadline, OutOfTime } from "../../os/deadline.ts";
 import { ThrottledSignal } from "../../os/throttled-signal.ts";
@@ -44,6 +43,8 @@ import { SESSION, zSessionState } from "./session.ts";
 import { MAX_TAIL_RESPONSE_BYTES, TAIL, type TailRequest } from "./tail.ts";
 import { PollRelay, type Destination } from "./tunnel.ts";
 import { pause, repeat } from "../../os/wait.ts";
+import { zPromiseResponse } from "#shared/domain/wire/promises.ts";
+import { zServerKey } from "#shared/domain/wire/common.ts";
 
 /** The minimum interval between polls that are triggered by nudges. Spec: PEER-1 */
 const NUDGE_INTERVAL_MS = 20;

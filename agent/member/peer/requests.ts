@@ -8,11 +8,13 @@ import type {
   ServerKey,
   Upstream,
 } from "#shared/domain/messages.ts";
-import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
 import type { SessionQuestion, SessionState } from "../../engine/session-state.ts";
 import { SESSION, zSessionQuestion } from "./session.ts";
 import { TAIL, type TailRequest, zTailRequest } from "./tail.ts";
 import { readJson } from "../../os/json.ts";
+import { zPromiseRequest, zReaderQuestion } from "#shared/domain/wire/promises.ts";
+import { zUpstream } from "#shared/domain/wire/common.ts";
+import { zRoute } from "#shared/domain/wire/connector.ts";
 
 /** A request that has been authenticated. */
 export interface PeerRequest {

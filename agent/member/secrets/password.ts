@@ -4,8 +4,7 @@
  * to a replica that had not received the change. Spec: TOKEN-7
  */
 import type { Logger } from "pino";
-import type { Endpoint } from "#shared/domain/messages.ts";
-import type { PasswordOrder } from "#shared/domain/secrets.ts";
+import type { Endpoint, PasswordOrder } from "#shared/domain/messages.ts";
 import type { ReplicationLogin } from "../../engine/replication-login.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { repeat, until } from "../../os/wait.ts";

@@ -3,13 +3,13 @@
  * reports that. Spec: TOKEN-7
  */
 import type { Logger } from "pino";
-import type { Endpoint, Poll, Reply } from "#shared/domain/messages.ts";
-import { MAX_SECRETS_WAIT_CHARS, type SecretsOrder, type SecretsReport } from "#shared/domain/secrets.ts";
+import type { Endpoint, Poll, Reply, SecretsOrder, SecretsReport } from "#shared/domain/messages.ts";
 import { parseCertificates } from "#shared/net/certificates.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { ReplicationLogin } from "../../engine/replication-login.ts";
 import { effectiveSecrets, rotatedFile, withToken, writeBack, writeRotated } from "../../config/rotated-secrets.ts";
 import { PasswordChange } from "./password.ts";
+import { MAX_SECRETS_WAIT_CHARS } from "#shared/domain/wire/limits.ts";
 
 interface SecretsOptions {
   /** Its token, CA and `rotated` are modified in place, so that every client of the coordinator sees them. */

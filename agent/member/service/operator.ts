@@ -10,10 +10,10 @@ import type { AgentStatus } from "#shared/domain/agent-status.ts";
 import { readClocks } from "../../os/clocks.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { ContinueResult } from "#shared/domain/continuing.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import { readConfig } from "../../config/config.ts";
 import { readJson } from "../../os/json.ts";
 import { connectPrivateSocket, listenOnPrivateSocket } from "../../os/private-socket.ts";
+import { zName } from "#shared/domain/wire/common.ts";
 
 export const AGENT_SOCKET = "agent.sock";
 /** Long enough to query the members and complete a promotion. */

@@ -14,17 +14,9 @@ import { furtherPosition, type Position } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { writeAtomically, syncDirectory } from "#shared/io/write-file.ts";
 import { readJson } from "../../os/json.ts";
-import {
-  zClocks,
-  zInstallation,
-  zJournal,
-  zLocalReigns,
-  zName,
-  zPosition,
-  zReleaseCause,
-  zUpstream,
-  zWitnessedReigns,
-} from "#shared/protocol/wire.ts";
+import { zClocks, zInstallation, zName, zPosition, zUpstream } from "#shared/domain/wire/common.ts";
+import { zJournal, zLocalReigns, zWitnessedReigns } from "#shared/domain/wire/promises.ts";
+import { zReleaseCause } from "#shared/domain/wire/poll.ts";
 
 const zCount = z.int().min(0);
 /**

@@ -3,8 +3,6 @@
  * has come back. Spec: FOUND-13
  */
 import type { MemberState, ServerView } from "#shared/core/member/state.ts";
-import { MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
-import type { HostWatch, OtherManager } from "#shared/domain/watch.ts";
 import type { ServerConfig } from "../../config/config.ts";
 import { problemReport } from "../../engine/engine.ts";
 import { Deadline } from "../../os/deadline.ts";
@@ -16,6 +14,8 @@ import {
   listCandidateProcesses,
   formatManagerRemedy,
 } from "../../os/managers.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
+import type { HostWatch, OtherManager } from "#shared/domain/messages.ts";
 
 export const TAKE_OVER = "rex agent setup --take-over --apply";
 

@@ -13,7 +13,6 @@ import {
 } from "#shared/net/http-target.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
 import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
-import { zAddress } from "#shared/protocol/wire.ts";
 import {
   failing,
   evaluateRequirements,
@@ -28,6 +27,7 @@ import type { AgentConfig } from "../../config/config.ts";
 import { Addresses, configuredFor } from "../../member/coordinator/addresses.ts";
 import { classifyFailure, describeFailure, UNREACHABLE } from "../../member/coordinator/failures.ts";
 import { type ClockReadings, checkClock } from "./clock.ts";
+import { zAddress } from "#shared/domain/wire/common.ts";
 
 export const VERSION_CHECK = "coordinator-version";
 const zHealth = z.object({ protocol: z.int() });

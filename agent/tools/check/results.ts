@@ -1,11 +1,12 @@
 /** The failures and warnings that a running agent reports about its host. */
 import os from "node:os";
-import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
 import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../../config/config.ts";
 import { failing, toEngineCheck, warning, type EngineCheck } from "../../engine/requirements.ts";
 import { CONFIGURATION, PRIORITY } from "./host.ts";
 import type { CheckJobInput } from "../../member/jobs/check.ts";
+import { MAX_CHECK } from "#shared/domain/wire/limits.ts";
+import type { CheckResult } from "#shared/domain/messages.ts";
 
 const RESTART = "systemctl restart interrex-agent";
 

@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto";
 import { existsSync, mkdirSync } from "node:fs";
 import { freshDurable } from "#shared/core/member/state.ts";
-import { type AgentKeys, buildCopyIncarnation, type InheritedConfig } from "#shared/domain/host-replacement.ts";
+import { buildCopyIncarnation, type InheritedConfig } from "#shared/domain/host-replacement.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { BACKUP_TIMER } from "../../config/backup-keys.ts";
 import type { AgentConfig } from "../../config/config.ts";
@@ -19,6 +19,7 @@ import { agentFile, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { type Change, hostPath } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
+import type { AgentKeys } from "#shared/domain/messages.ts";
 
 /**
  * Groups of keys that are inherited completely or not at all, because the agent does not start with only part of a

@@ -5,7 +5,6 @@
 import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
-import { JOB_KINDS } from "#shared/domain/jobs.ts";
 import { checkCoordinatorAccess, type CoordinatorCheckResult } from "../check/coordinator.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
 import { AGENT_SOCKET } from "../../member/service/operator.ts";
@@ -14,6 +13,7 @@ import { agentFile, type Host } from "./host.ts";
 import { acceptsConnections } from "./new-address.ts";
 import { deleteFile, SetupError, type Change } from "../../os/file-changes.ts";
 import { CONNECTOR_SOCKET } from "../../process/connector-sockets.ts";
+import { JOB_KINDS } from "#shared/domain/wire/limits.ts";
 
 /**
  * These are deleted even without `--purge`. With the first three, the host could still authenticate to the other

@@ -27,9 +27,12 @@ import { recordLateLoss } from "./operations/lost-writes.ts";
 import { recordIncompleteLog } from "./failover/incomplete-log.ts";
 import { trackDowntime } from "./failover/more-log.ts";
 import { isWatched } from "./members/watched.ts";
+import { type HostReport, recordSystem } from "./identity/system.ts";
 
 /** Stores the poll as its host's newest report, and updates what is derived from that host's reports. */
-export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
+export function recordPoll(ctx: StepContext, report: HostReport, voucher: Voucher | null): void {
+  recordSystem(ctx, report, voucher);
+  const { poll, otherCluster } = report;
   const name = poll.host;
   const known = ctx.live.hosts[name];
   if (poll.server) recordCoordinatorOutage(ctx);
@@ -37,6 +40,7 @@ export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null
   const sameStart = known !== undefined && isSameStart(known.poll, poll);
   const host = {
     poll,
+    otherCluster,
     handledAt: ctx.live.at,
     sentAt: estimateSentAt(known, poll, ctx.live.at),
     issued: sameStart ? known.issued : [],
@@ -107,10 +111,6 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
     const { startCount, place } = poll;
     setIdentity(ctx, poll.host, { startCount, place, startedWallMs: ctx.live.wallMs });
   }
-  // `place` says where the agent runs: machine, boot and state directory. Older agents do not report it, so after an
-  // upgrade it is taken from the first poll that has it.
-  if (identity(ctx, poll.host).place === null && poll.place !== null)
-    setIdentity(ctx, poll.host, { place: poll.place });
   const systemId = poll.server?.systemId ?? null;
   // While the dataservice is only watched, its manager may initialize the servers again, so no system identifier is
   // stored.

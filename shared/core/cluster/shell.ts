@@ -3,7 +3,13 @@
  * only then take effect and are answered. The shell has no clock or storage of its own, so both the Durable Object and
  * the simulator can run it.
  */
-import { type ClusterEvent, type ClusterState, type ClusterStep, newLiveState } from "./state/state.ts";
+import {
+  type ClusterEvent,
+  type ClusterState,
+  type ClusterStep,
+  newLiveState,
+  type ClusterRequest,
+} from "./state/state.ts";
 
 export interface ClockReading {
   /** Monotonic milliseconds: the sum of all forward steps of the wall clock. */
@@ -31,11 +37,6 @@ export class Clock {
     return this.last;
   }
 }
-
-type Untimed<Event> = Event extends ClockReading ? Omit<Event, keyof ClockReading> : never;
-
-/** An event without its time, which the shell adds. */
-export type ClusterRequest = Untimed<ClusterEvent>;
 
 export type StoredClusterState = Pick<ClusterState, "durable" | "lease">;
 

@@ -39,7 +39,7 @@ import { replyTo } from "./reply/reply.ts";
 import { mustPostponeLocalEpoch } from "./failover/local-reigns.ts";
 import { restoreFromMembers } from "./failover/restored-coordinator.ts";
 import { recordRefusedPoll } from "./identity/refused-polls.ts";
-import { isRestoring, isVoucherAhead, buildVoucher } from "./state/voucher.ts";
+import { isRestoring, buildVoucher } from "./state/voucher.ts";
 import type { DuplicateEvidence } from "./state/events.ts";
 import { changeSettings } from "./requests/settings.ts";
 import type { ClusterEvent, ClusterState, ClusterStep } from "./state/state.ts";
@@ -54,12 +54,11 @@ import { refuseWhileWatched } from "./watch/gate.ts";
 import { recordPoll } from "./record-poll.ts";
 import type { ClusterResponse } from "./state/responses.ts";
 import type { RequestRefusal } from "./state/state.ts";
-import { hideOtherVersion } from "./upgrade/state.ts";
-import { abandonUpgrade, advanceUpgrade, commitUpgrade, openUpgraded } from "./upgrade/steps.ts";
-import { adoptSystem, findVouchedSystem, forgetOldSystem } from "./identity/system.ts";
+import { abandonUpgrade, advanceUpgrade } from "./upgrade/steps.ts";
+import { type HostReport, setAsideOtherCluster } from "./identity/system.ts";
 
-type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
-type OtherEvent = Exclude<ClusterEvent, PollEvent>;
+type PollEvent = Extract<ClusterEvent, { kind: "poll" }> & HostReport;
+type OtherEvent = Exclude<ClusterEvent, { kind: "poll" }>;
 
 /** Handles one event. Throws only if an invariant is broken, and the caller then keeps the old state. Spec: POLL-2 */
 export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
@@ -68,11 +67,11 @@ export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
   // all waits must start again.
   const { originAt } = before.live;
   const event = originAt === 0 ? given : { ...given, at: given.at - originAt };
-  return event.kind === "poll" ? handlePoll(before, event) : handleOtherEvent(before, event);
+  if (event.kind !== "poll") return handleOtherEvent(before, event);
+  return handlePoll(before, { ...event, ...setAsideOtherCluster(before.durable, event.poll, event.voucher) });
 }
 
-function handlePoll(before: ClusterState, sent: PollEvent): ClusterStep {
-  const event = { ...sent, poll: hideOtherVersion(before.durable, sent.poll) };
+function handlePoll(before: ClusterState, event: PollEvent): ClusterStep {
   const early = deferToOtherCoordinator(before, event) ?? repeatLostReply(before, event.poll);
   if (early) return early;
   const state = recordTimeline(before, event.poll);
@@ -82,27 +81,21 @@ function handlePoll(before: ClusterState, sent: PollEvent): ClusterStep {
 
   const ctx = newContext(state);
   advanceClock(ctx, event);
-  const response = processPoll(ctx, event, sent.poll);
+  const response = processPoll(ctx, event);
   advanceConfirmations(ctx);
   return rememberReply(finish(state, ctx, response), event.poll);
 }
 
 /** Records the agent's report, decides what follows from it, and builds the reply with its lease and commands. */
-function processPoll(ctx: StepContext, { poll: known, voucher = null }: PollEvent, sent: Poll): ClusterResponse {
+function processPoll(ctx: StepContext, event: PollEvent): ClusterResponse {
+  const { poll, voucher = null } = event;
   // Refuse the poll if two agents report as this host. If one of them released an epoch, the server of the other could
   // still be writing.
-  const evidence = duplicateEvidence(ctx, known);
-  if (evidence !== null) return rejectDuplicates(ctx, known, evidence);
-  // In a major upgrade, the first report of the new server makes its cluster the dataservice's.
-  const isUpgraded = isDeciding(ctx) && !(voucher && isVoucherAhead(ctx.durable, voucher)) && commitUpgrade(ctx, sent);
-  const vouched = findVouchedSystem(ctx.durable, voucher);
-  if (vouched !== undefined) adoptSystem(ctx, vouched);
-  const poll = isUpgraded || vouched !== undefined ? hideOtherVersion(ctx.durable, sent) : known;
-  recordPoll(ctx, poll, voucher);
-  if (isUpgraded) openUpgraded(ctx);
-  forgetOldSystem(ctx, sent);
+  const evidence = duplicateEvidence(ctx, poll);
+  if (evidence !== null) return rejectDuplicates(ctx, poll, evidence);
+  recordPoll(ctx, event, voucher);
   // The end of a takeover clears all reports, so the poll that completes it is recorded again.
-  if (confirmTakeover(ctx)) recordPoll(ctx, poll, voucher);
+  if (confirmTakeover(ctx)) recordPoll(ctx, event, voucher);
   reconcile(ctx);
   // If the primary's host is shutting down, a planned switch avoids the failover.
   if (switchBeforeStop(ctx, poll.host)) reconcile(ctx);
@@ -113,8 +106,7 @@ function processPoll(ctx: StepContext, { poll: known, voucher = null }: PollEven
 function reconcile(ctx: StepContext): void {
   if (!isDeciding(ctx)) return;
   reportMissingStandby(ctx);
-  // After a restore of the coordinator's storage, drop a change of the servers' configuration that is shown as running.
-  // It may have ended long ago.
+  // After a restore of the coordinator's storage, what is shown as running may have ended long ago.
   if (isRestoring(ctx)) abandonConfig(ctx);
   if (isRestoring(ctx)) abandonUpgrade(ctx);
   // A coordinator whose storage was restored may not know the newest epoch. It decides nothing until all members have
@@ -285,10 +277,7 @@ function refuseAsSuperseded(state: ClusterState, event: PollEvent): ClusterStep 
   return finish(state, ctx, response);
 }
 
-/**
- * The highest coordinator number (`installation`) for which the poll has a valid signature. Older agents send that
- * number only inside their voucher, the signed summary of the coordinator's state.
- */
+/** The highest coordinator number (`installation`) for which the poll has a valid signature, alone or in its voucher. */
 function signedInstallationNumber({ installation = 0, voucher }: PollEvent): number {
   return Math.max(installation, voucher?.installation ?? 0);
 }

@@ -4,7 +4,7 @@
  * way.
  */
 import type { Clocks } from "../../domain/clocks.ts";
-import { type CommandResult, MAX_RESULT_TEXT, type ReleaseCause } from "../../domain/messages.ts";
+import type { CommandResult, ReleaseCause } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { parseStoredVoucher } from "../../domain/voucher.ts";
 import type { Epoch } from "../../domain/reign.ts";
@@ -19,6 +19,7 @@ import type {
   Task,
   TaskKind,
 } from "./state.ts";
+import { MAX_RESULT_TEXT } from "../../domain/wire/limits.ts";
 
 /** How many results of commands each poll lists. */
 const RESULTS_KEPT = 8;

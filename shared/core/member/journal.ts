@@ -3,10 +3,11 @@
  * later. Spec: ALONE-14
  */
 import type { Clocks } from "../../domain/clocks.ts";
-import { type LocalEvent, MAX_JOURNAL_ENTRIES } from "../../domain/local-events.ts";
 import { setDurable, wasLastPrimary, type StepContext } from "./context.ts";
 import { isReplyLate } from "./silence.ts";
 import type { MemberLive, MemberState } from "./state.ts";
+import type { LocalEvent } from "../../domain/messages.ts";
+import { MAX_JOURNAL_ENTRIES } from "../../domain/wire/limits.ts";
 
 /** No agent process makes more entries, so those of the next start have higher ids. */
 const IDS_PER_START = 1_000_000;

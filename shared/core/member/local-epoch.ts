@@ -5,7 +5,7 @@
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ContinueRefusal } from "../../domain/continuing.ts";
-import { isInRecovery, type LocalReign, MAX_LOCAL_REIGNS, type PeerLog } from "../../domain/messages.ts";
+import { isInRecovery, type LocalReign, type PeerLog } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import {
   furtherPosition,
@@ -25,6 +25,7 @@ import { leaseRemainingMs } from "./lease.ts";
 import { requestPromises } from "./promises.ts";
 import type { MemberEvent, MemberState, PromiseRound } from "./state.ts";
 import { usesNewestSyncSet } from "./sync.ts";
+import { MAX_LOCAL_REIGNS } from "../../domain/wire/limits.ts";
 
 /** How long the agent collects responses. A member that knows of a successor needs time to say so. */
 export const ROUND_MS = 2_500;

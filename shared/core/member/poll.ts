@@ -1,16 +1,16 @@
 /** Builds the poll in which a host reports its state to the coordinator. */
-import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import { type Clocks, largestElapsedMs } from "../../domain/clocks.ts";
-import type { JobRuns } from "../../domain/jobs.ts";
-import {
-  type ConnectorReport,
-  type Endpoint,
-  type HostOrder,
-  MAX_HEALTH_REPORT,
-  type Poll,
-  type ProblemReport,
-  type Receiver,
-  type ServerHealth,
+import type {
+  ConnectorReport,
+  Endpoint,
+  HostOrder,
+  Poll,
+  ProblemReport,
+  Receiver,
+  ServerHealth,
+  RebuildReport,
+  JobRuns,
+  HostWatch,
 } from "../../domain/messages.ts";
 import { PROTOCOL_VERSION } from "../../domain/version.ts";
 import { isFirewallChangePending, declaresFirewall } from "./lease-firewall.ts";
@@ -20,7 +20,7 @@ import { listPromisesMissingAtExpiry, promiseLeftMs } from "./promises.ts";
 import type { MemberState } from "./state.ts";
 import { isDataInDoubt, hasNoUsableData } from "./context.ts";
 import { getEffectiveSyncSet, usesNewestSyncSet } from "./sync.ts";
-import { type HostWatch, MAX_WATCH } from "../../domain/watch.ts";
+import { MAX_HEALTH_REPORT, MAX_WATCH } from "../../domain/wire/limits.ts";
 
 interface PollInputs extends Pick<
   Poll,

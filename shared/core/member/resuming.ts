@@ -7,7 +7,6 @@
  */
 import type { Objection, ResumeBlocker } from "../../domain/agent-status.ts";
 import { type Clocks, largestElapsedMs } from "../../domain/clocks.ts";
-import { MAX_LOCAL_REIGNS } from "../../domain/messages.ts";
 import { setDurable, type StepContext } from "./context.ts";
 import { addToJournal } from "./journal.ts";
 import {
@@ -21,6 +20,7 @@ import {
 } from "./local-epoch.ts";
 import { msUntilAlone } from "./silence.ts";
 import type { MemberState, PromiseRound } from "./state.ts";
+import { MAX_LOCAL_REIGNS } from "../../domain/wire/limits.ts";
 
 /** The other local epochs are left to the operator, so that a crash loop cannot use them all up. */
 const MAX_AUTOMATIC_REIGNS = MAX_LOCAL_REIGNS - 3;

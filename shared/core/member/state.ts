@@ -6,7 +6,6 @@
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { Objection } from "../../domain/agent-status.ts";
-import type { AutomaticRebuild, InPlace } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ContinueResult } from "../../domain/continuing.ts";
 import type { Policy } from "../../domain/datasource.ts";
@@ -32,12 +31,16 @@ import {
   type SyncSet,
   type Upstream,
   type WitnessedReigns,
+  type AutomaticRebuild,
+  type InPlace,
+  type JournalEntry,
+  type LocalOutage,
+  type TransactionOrder,
+  type Transactions,
 } from "../../domain/messages.ts";
-import type { JournalEntry, LocalOutage } from "../../domain/local-events.ts";
 import type { DataserviceName, HostName, MemberName } from "../../domain/names.ts";
 import type { EngineName, Lsn, Position } from "../../domain/position.ts";
 import type { Epoch } from "../../domain/reign.ts";
-import type { TransactionOrder, Transactions } from "../../domain/transactions.ts";
 
 /**
  * A lease as its holder counts it, valid within one boot of the kernel. `base` is when the poll that brought it was

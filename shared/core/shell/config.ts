@@ -4,13 +4,8 @@
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
 import { redactPasswords } from "../../domain/secret-text.ts";
-import {
-  type ConfigDocument,
-  type ConfigOrder,
-  type ConfigOutcome,
-  type ConfigReport,
-  MAX_CONFIG,
-} from "../../domain/server-config.ts";
+import type { ConfigDocument, ConfigOrder, ConfigOutcome, ConfigReport } from "../../domain/messages.ts";
+import { MAX_CONFIG } from "../../domain/wire/limits.ts";
 
 export interface ConfigPort {
   /** The configuration that is in the host's files. */

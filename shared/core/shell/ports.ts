@@ -2,10 +2,17 @@
  * The interface between the agent's shell and its host. `agent/member/shell.ts` implements it for a real host, and
  * `test/sim/simulator/agent.ts` for a simulated one.
  */
-import type { RebuildReport } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
-import type { Poll, PromiseRequest, PromiseTerms, Reply, Upstream } from "../../domain/messages.ts";
-import type { ReachFinding } from "../../domain/reach.ts";
+import type {
+  Poll,
+  PromiseRequest,
+  PromiseTerms,
+  Reply,
+  Upstream,
+  RebuildReport,
+  ReachFinding,
+  HostWatch,
+} from "../../domain/messages.ts";
 import type {
   FirewallRule,
   MemberDurable,
@@ -16,7 +23,6 @@ import type {
   Task,
 } from "../member/state.ts";
 import type { ConfigPort } from "./config.ts";
-import type { HostWatch } from "../../domain/watch.ts";
 
 /** How a task, or a request for the lease firewall, ended. */
 export type TaskOutcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];

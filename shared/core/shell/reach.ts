@@ -2,8 +2,7 @@
  * Tries new logins on the members' servers, as the coordinator orders, and keeps the results for the polls.
  * Spec: REACH-1, REACH-4
  */
-import type { ReachOrder } from "../../domain/messages.ts";
-import type { ReachFinding, ReachResult } from "../../domain/reach.ts";
+import type { ReachOrder, ReachFinding, ReachResult } from "../../domain/messages.ts";
 import type { ShellPorts } from "./ports.ts";
 
 /** A server that was not reached is tried again after this long at the latest. */

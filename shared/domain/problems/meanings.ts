@@ -75,7 +75,6 @@ export const MEANINGS = defineMeanings({
   "candidates-diverged": { writes: "stop", validate: "fails", defect: null },
   "loss-exceeds-limit": { writes: "stop", validate: "fails", defect: null, traits: ["ends-by-return"] },
   "commits-missing": { writes: "stop", validate: "fails", defect: null },
-  "failover-budget-spent": { writes: "stop", validate: "fails", defect: null },
   "target-not-eligible": { writes: "stop", validate: "fails", defect: null },
   "target-behind": { writes: "stop", validate: "fails", defect: null },
   "upstream-writable": { writes: "stop", validate: "fails", defect: null },

@@ -50,7 +50,6 @@ export type MemberFacts = typeof MEMBER_EXAMPLE & {
 const stateRow = defineRows<MemberFacts>(MEMBER_EXAMPLE);
 
 const REBUILD_BLOCKERS: Readonly<Record<RebuildBlocker, string>> = {
-  "old-agent": "its agent is of an earlier version",
   "not-allowed": "rebuilds are disabled on its host",
   "needs-clone": 'it needs a clone, and its host does not have rebuild = "clone"',
   "no-data": "its data directory is empty, as if its disk were not mounted",

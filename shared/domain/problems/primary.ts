@@ -293,11 +293,6 @@ export const OUTAGE_PROBLEMS = {
     }),
     example: { ...OUTAGE_EXAMPLE, ...MISSING_EXAMPLE, ...LOSS_EXAMPLE, cause: "agent-silent", policy: "automatic" },
   },
-  "failover-budget-spent": outageRow({
-    detail: () => "Its primaries have failed too often.",
-    remedy: () => advise`Find out why they fail. ${FAILOVER} works at once.`,
-    note: "This code only appears in old stored state. Frequent failovers are delayed: see `failover-held-back`.",
-  }),
   "target-not-eligible": TARGET_REJECTED,
   "target-behind": TARGET_REJECTED,
   "upstream-writable": outageRow({

@@ -6,7 +6,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { type Errant, withoutStatements } from "#shared/domain/errant.ts";
+import { withoutStatements } from "#shared/domain/errant.ts";
 import { coversPosition } from "#shared/domain/position.ts";
 import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { readMetadata, updateMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
@@ -28,6 +28,7 @@ import {
   untilLevel,
   untilSeen,
 } from "./pair.ts";
+import type { Errant } from "#shared/domain/messages.ts";
 
 const SLOW_STOP = { fastMs: 120_000, killMs: 120_000, deadlineMs: 150_000 };
 const FORK = { timeline: 1, lsn: "0/0" };

@@ -2,10 +2,10 @@
 import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
-import type { Errant } from "#shared/domain/errant.ts";
 import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { until } from "../../support/harness/until.ts";
 import { follow, KILL, OK, type Server, sharePair, STEP_MS, untilLevel } from "./pair.ts";
+import type { Errant } from "#shared/domain/messages.ts";
 
 const FORK = { timeline: 1, lsn: "0/0" };
 

@@ -1,7 +1,7 @@
 /** What the tests of `rex config` on a host have in common. */
-import type { ConfigDocument, ConfigOutcome } from "#shared/domain/server-config.ts";
 import type { DesiredState } from "../../../agent/engine/conditions.ts";
 import type { Engine, Observation } from "../../../agent/engine/engine.ts";
+import type { ConfigDocument, ConfigOutcome } from "#shared/domain/messages.ts";
 
 export const STEP_MS = 120_000;
 export const FENCE = { fastMs: 5_000, killMs: 10_000, deadlineMs: 20_000 };

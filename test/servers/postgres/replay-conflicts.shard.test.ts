@@ -3,8 +3,8 @@ import type { Client } from "pg";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
-import type { Transaction } from "#shared/domain/transactions.ts";
 import { until } from "../../support/harness/until.ts";
+import type { Transaction } from "#shared/domain/messages.ts";
 
 describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   let cluster: Replicated;

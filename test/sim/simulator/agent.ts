@@ -460,7 +460,7 @@ export class Agent {
     this.#profileOrder = reply?.profile?.id ?? this.#profileOrder;
     this.listeners?.hear(reply, poll.clocks);
     then(reply);
-    if (reply && this.isAlive && reply.installation?.decides !== false) jobs.obey(reply.jobs);
+    if (reply && this.isAlive && reply.installation?.decides !== false) jobs.obey(reply.jobs, reply.upgrade);
   }
 
   /** Spec: SERVICE-2 */

@@ -8,10 +8,9 @@ import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { getBackups, SCHEDULE } from "#shared/core/cluster/jobs/records.ts";
 import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
-import type { ArchiveReport } from "#shared/domain/archive.ts";
-import type { BackupReport } from "#shared/domain/backup.ts";
 import type { Random } from "./random.ts";
 import type { World } from "./world.ts";
+import type { ArchiveReport, BackupReport } from "#shared/domain/messages.ts";
 
 const NONSENSE = { windows: [{ fromWallMs: 1, toWallMs: Number.MAX_SAFE_INTEGER }], gap: { detail: "nonsense" } };
 const FIRST_WALL_MS = 2;

@@ -1,8 +1,8 @@
 /** An operator's requests that are no operations: settings, orders for connectors, routers, sites and jobs. */
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
-import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
+import { LISTED_JOB_KINDS } from "#shared/domain/wire/limits.ts";
 
 const SETTINGS: readonly SettingsChange[] = [
   { ttlMs: 9_000, pollMs: 2_000, suspicionMs: 3_000 },

@@ -16,14 +16,9 @@ import {
   type OperatorRequest,
   type RequestRefusal,
   type ReplyBody,
-} from "#shared/core/cluster/state/state.ts";
-import {
-  Clock,
   type ClusterRequest,
-  CoordinatorShell,
-  mustWrite,
-  type StoredClusterState,
-} from "#shared/core/cluster/shell.ts";
+} from "#shared/core/cluster/state/state.ts";
+import { Clock, CoordinatorShell, mustWrite, type StoredClusterState } from "#shared/core/cluster/shell.ts";
 import type { JobRequest } from "#shared/domain/jobs.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import { toStandbyCopy, mayCopy } from "#shared/core/cluster/coordinators/standby.ts";

@@ -1,8 +1,7 @@
 /** Members with known defects. They change whom the coordinator prefers, and no guarantee may depend on that. Spec: DEFECT-1 */
 import { lastPrimary } from "#shared/core/cluster/members/sites.ts";
 import type { ClusterStep } from "#shared/core/cluster/state/state.ts";
-import type { ProblemReport } from "#shared/domain/messages.ts";
-import type { IndexCollation, ProfileReport } from "#shared/domain/server-profile.ts";
+import type { ProblemReport, IndexCollation, ProfileReport } from "#shared/domain/messages.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { Scenario } from "./scenario.ts";

@@ -1,11 +1,12 @@
 /** A host's jobs, as far as the coordinator concerns them. Each runs while the newest reply orders it. Spec: JOB-1 */
 import type { DurableState, ReplyBody } from "#shared/core/cluster/state/state.ts";
 import { isRestoring } from "#shared/core/cluster/state/voucher.ts";
-import type { BackupReport } from "#shared/domain/backup.ts";
-import { JOB_KINDS, type JobKind, type JobOrders, type JobRun, type JobRuns, newJobRun } from "#shared/domain/jobs.ts";
+import { type JobKind, newJobRun } from "#shared/domain/jobs.ts";
 import type { Random } from "./random.ts";
 import type { World } from "./world.ts";
 import type { UpgradingHost } from "./upgrading-host.ts";
+import type { BackupReport, JobOrders, JobRun, JobRuns, UpgradeOrder } from "#shared/domain/messages.ts";
+import { JOB_KINDS } from "#shared/domain/wire/limits.ts";
 
 export const BACKUP_TOOL: BackupReport = { tool: "command", needsPrimary: false, canRestore: true };
 
@@ -34,14 +35,14 @@ export class Jobs {
     return run?.state === "running" ? run : null;
   }
 
-  obey(orders: JobOrders = {}): void {
+  obey(orders: JobOrders = {}, upgrade?: UpgradeOrder): void {
     for (const kind of JOB_KINDS) {
       const [id, running] = [orders[kind], this.running(kind)];
       if (id === this.runs[kind]?.id) continue;
       if (running) this.#end(kind, this.#random.between(10, 1_500), () => ({ state: "failed", code: "cancelled" }));
       else if (id !== undefined) {
         this.#set(kind, newJobRun(id));
-        const { takesMs, end } = kind === "upgrade" ? this.#upgrading.begin(id) : this.#begin(kind, id);
+        const { takesMs, end } = kind === "upgrade" ? this.#upgrading.begin(upgrade) : this.#begin(kind, id);
         this.#end(kind, takesMs, end);
       }
     }

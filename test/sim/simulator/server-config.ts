@@ -1,8 +1,9 @@
 /** A server's configuration: what its files hold, what it was started with, and what a bad value does to it. */
 import type { ConfigPort } from "#shared/core/shell/config.ts";
-import { type ConfigDocument, type ConfigOutcome, NO_CONFIG } from "#shared/domain/server-config.ts";
+import { NO_CONFIG } from "#shared/domain/server-config.ts";
 import type { Random } from "./random.ts";
 import type { World } from "./world.ts";
+import type { ConfigDocument, ConfigOutcome } from "#shared/domain/messages.ts";
 
 /** A server reads the first at once, and the second only at its start. */
 export const RELOADED = "work_mem";

@@ -1,6 +1,7 @@
 /** A person empties a server's `synchronous_standby_names`. Its agent finds that at a probe, and restores the setting. */
-import { type Repair, type ProblemReport, MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
+import type { Repair, ProblemReport } from "#shared/domain/messages.ts";
 import type { SyncNames, Write } from "./server.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 export interface SyncReset {
   /** Identifies it in troubles and repairs. */

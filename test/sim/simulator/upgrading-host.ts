@@ -1,10 +1,9 @@
 /** What the jobs of `upgrade to` do to a simulated host's two data directories. Spec: UPGRADE-2 */
-import type { JobRun } from "#shared/domain/jobs.ts";
-import { parseUpgradeOrder, type UpgradeOrder } from "#shared/domain/upgrade.ts";
 import type { AgentPorts } from "./agent.ts";
 import type { Host } from "./host.ts";
 import { isPrefixOf, type Log, SYSTEM_ID, upgraded } from "./log.ts";
 import type { Directory } from "./server.ts";
+import type { JobRun, UpgradeOrder } from "#shared/domain/messages.ts";
 
 /** As in the agent's unit. */
 const RESTART_MS = 500;
@@ -27,9 +26,9 @@ export class UpgradingHost {
   }
 
   /** Does what a job does at once, and returns what ends it. A job that is killed has done only the first. */
-  begin(id: string): { takesMs: number; end: () => Partial<JobRun> } {
-    const [order, { random, world, scenario }] = [parseUpgradeOrder(id), this.#ports];
-    if (!order) throw new Error(`'${id}' is no job`);
+  begin(order: UpgradeOrder | undefined): { takesMs: number; end: () => Partial<JobRun> } {
+    const { random, world, scenario } = this.#ports;
+    if (!order) throw new Error("the reply does not say which job of the upgrade to run");
     if (order.job === "convert") this.#beginConversion();
     if (order.job === "enter" && !this.#old) this.#host.server.stopInOrder();
     const fails = world.chaos && random.chance(scenario.taskFailureP);
@@ -49,7 +48,7 @@ export class UpgradingHost {
     switch (job) {
       case "check":
       case "prepare":
-        return to === server.major + 1 && !this.#old ? { ...DONE, label: "2000" } : FAILED;
+        return to === server.major + 1 && !this.#old ? { ...DONE, upgrade: { rehearsedMs: 2_000 } } : FAILED;
       case "enter":
         if (!this.#old) this.#old = this.#reconfigure({ ...server.directory, major: to, isEmpty: true });
         return DONE;
@@ -82,10 +81,10 @@ export class UpgradingHost {
   #convert(): Partial<JobRun> {
     const { server } = this.#host;
     if (!this.#old || this.#old.shutdownLsn === null) return FAILED;
-    const label = String(BigInt(SYSTEM_ID) + BigInt(Math.ceil(this.#ports.world.nowMs)));
-    this.#catalog = { old: this.#old.log, fresh: upgraded(this.#old.log, label) };
+    const systemId = String(BigInt(SYSTEM_ID) + BigInt(Math.ceil(this.#ports.world.nowMs)));
+    this.#catalog = { old: this.#old.log, fresh: upgraded(this.#old.log, systemId) };
     server.use({ ...this.#old, major: server.major, log: this.#catalog.fresh });
-    return { ...DONE, label };
+    return { ...DONE, upgrade: { systemId } };
   }
 
   #link(primary: Host | null): Partial<JobRun> {
@@ -105,6 +104,6 @@ export class UpgradingHost {
     const isUnusable = this.#isSpoilt || (!server.isEmpty && server.hasStarted);
     this.#reconfigure({ ...old, isEmpty: isUnusable });
     [this.#old, this.#isSpoilt, this.#catalog] = [null, false, null];
-    return isUnusable ? { ...DONE, label: "unusable" } : DONE;
+    return isUnusable ? { ...DONE, upgrade: { isUnusable: true } } : DONE;
   }
 }

@@ -7,7 +7,7 @@ import { accessSync, constants, existsSync, readdirSync, realpathSync } from "no
 import { delimiter, isAbsolute, join } from "node:path";
 import { OLDEST_MAJOR } from "../../../agent/engine/postgres/server/version.ts";
 import { isTestedVersion } from "../../../agent/engine/versions.ts";
-import { isTraversable } from "./fetch/cache.mjs";
+import { isTraversable } from "../../../scripts/fetch/cache.mjs";
 
 /** The environment variable that selects a PostgreSQL installation by its `bin` directory. */
 export const POSTGRES_VARIABLE = "INTERREX_POSTGRES_BIN";

@@ -11,9 +11,9 @@ import {
   listMatchingNames,
   NotInstalled,
 } from "./binaries.ts";
-import { aptName, fromApt } from "./fetch/apt.mjs";
-import { cached, NotFetched } from "./fetch/cache.mjs";
-import { condaName, fromConda } from "./fetch/conda.mjs";
+import { aptName, fromApt } from "../../../scripts/fetch/apt.mjs";
+import { cached, NotFetched } from "../../../scripts/fetch/cache.mjs";
+import { condaName, fromConda } from "../../../scripts/fetch/conda.mjs";
 
 /** If this environment variable is `no`, nothing is downloaded: only installed or cached servers are used. */
 export const FETCH_VARIABLE = "INTERREX_FETCH";

@@ -18,7 +18,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { signal } from "../../../agent/os/processes.ts";
 import { watchLogs } from "./evidence.ts";
-import { isTraversable } from "./fetch/cache.mjs";
+import { isTraversable } from "../../../scripts/fetch/cache.mjs";
 import { listFirewallTables, removeFirewalls } from "./firewalls.ts";
 import { hasSegment, removeSharedMemory, listSharedMemory, type SharedMemory } from "./postgres.ts";
 import { notYet, until } from "./until.ts";

@@ -5,9 +5,9 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { delimiter, join } from "node:path";
 import { TESTED_VERSIONS } from "../../../agent/engine/versions.ts";
 import { MARIADB_VARIABLE, listMatchingNames, NotInstalled } from "./binaries.ts";
-import { fromApt } from "./fetch/apt.mjs";
-import { cached, fetchOnce, isInstalled, NotFetched, runWithProgress } from "./fetch/cache.mjs";
-import { condaName, fromConda } from "./fetch/conda.mjs";
+import { fromApt } from "../../../scripts/fetch/apt.mjs";
+import { cached, fetchOnce, isInstalled, NotFetched, runWithProgress } from "../../../scripts/fetch/cache.mjs";
+import { condaName, fromConda } from "../../../scripts/fetch/conda.mjs";
 import { hostImage, IMAGE, mirror } from "./hosts/image.ts";
 import { FETCH_VARIABLE } from "./provide.ts";
 

@@ -3,7 +3,7 @@
  */
 import { existsSync } from "node:fs";
 import { isOnPath } from "../harness/binaries.ts";
-import { findConda } from "../harness/fetch/conda.mjs";
+import { findConda } from "../../../scripts/fetch/conda.mjs";
 
 /** The clients of `test/servers/applications/`. */
 const DRIVERS = [

@@ -1,7 +1,7 @@
 /** Debian 13's Node for arm64, with all that it needs. The packages of arm64 run on it under qemu. */
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
-import { cached, fetchOnce, runWithProgress } from "../../support/harness/fetch/cache.mjs";
+import { cached, fetchOnce, runWithProgress } from "../../../scripts/fetch/cache.mjs";
 
 const NAME = "trixie-arm64-nodejs-1";
 

@@ -13,8 +13,8 @@ import type { Created, Status } from "#shared/protocol/api.ts";
 import { RELEASE } from "#shared/domain/version.ts";
 import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
 import { listCommands } from "../../../cli/commands/table.ts";
-import { isInstalled } from "../../support/harness/fetch/cache.mjs";
-import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
+import { isInstalled } from "../../../scripts/fetch/cache.mjs";
+import { findConda, fromConda } from "../../../scripts/fetch/conda.mjs";
 import { notYet, until } from "../../support/harness/until.ts";
 import { ROOT } from "../../support/runner/suites.ts";
 

@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { RELEASE } from "#shared/domain/version.ts";
 import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
-import { isInstalled } from "../../support/harness/fetch/cache.mjs";
+import { isInstalled } from "../../../scripts/fetch/cache.mjs";
 import { Signer } from "../../support/harness/signer.ts";
 import { assertOnlyFor } from "../../../packaging/libraries.ts";
 import { processorNamed } from "../../../packaging/processors.ts";

@@ -7,13 +7,13 @@ import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { zReply } from "#shared/protocol/wire.ts";
 import { CoordinatorClient } from "../../../agent/member/coordinator/client.ts";
 import { clocksAt } from "../../unit/core/builders.ts";
 import { memberPhases, type MemberPhaseKind } from "../../unit/core/member-events.ts";
 import { onPoll, signedWith } from "../../unit/agent/reply.ts";
 import { mutated, mutatedText, runsOf } from "./mutate.ts";
 import { fc } from "./property.ts";
+import { zReply } from "#shared/domain/wire/reply.ts";
 
 const RUNS = runsOf(150, process.env["FUZZ_RUNS"]);
 

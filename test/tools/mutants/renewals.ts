@@ -100,9 +100,9 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     id: "upgrade-before-replica",
     rule: "UPGRADE-2",
     what: "pg_upgrade begins before a replica has every commit",
-    file: "shared/core/cluster/failover/switch-election.ts",
-    search: "if (mustWaitForTail(ctx, phase)) return;",
-    replace: "if (beginConversion(ctx, plan) || mustWaitForTail(ctx, phase)) return;",
+    file: "shared/core/cluster/upgrade/steps.ts",
+    search: " && isHandoverReady(ctx, phase, plan))",
+    replace: ")",
     world: "upgrade-command-among-faults",
   },
   {

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { TESTED_VERSIONS } from "../../../agent/engine/versions.ts";
 import { allPostgres } from "../../support/harness/binaries.ts";
-import { fromConda } from "../../support/harness/fetch/conda.mjs";
+import { fromConda } from "../../../scripts/fetch/conda.mjs";
 import { postgresOfUnstable } from "../../support/harness/versions.ts";
 
 const VERSIONS = TESTED_VERSIONS.filter(({ engine }) => engine === "postgres");

@@ -1,8 +1,8 @@
 /** Spec: WINDOW-1 */
 import { expect, test } from "vitest";
 import type { MemberState } from "#shared/core/member/state.ts";
-import { zPoll } from "#shared/protocol/wire.ts";
 import { watchInReigns } from "../../../agent/backup/watches.ts";
+import { zPoll } from "#shared/domain/wire/poll.ts";
 
 test("the agent's report on the backup archive names the primary's epoch only if the archive was inspected after the promotion", () => {
   let phase: object = { kind: "closed" };

@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { pino } from "pino";
 import { expect, onTestFinished, test } from "vitest";
 import { type JobKind, newJobRun } from "#shared/domain/jobs.ts";
-import { zJobRun } from "#shared/protocol/wire.ts";
 import { JobRunner, type JobTask, type JobDefinition } from "../../../agent/member/jobs/runner.ts";
+import { zJobRun } from "#shared/domain/wire/jobs.ts";
 
 function runnerOf(kind: JobKind, more: Partial<JobDefinition> = {}, stored?: object) {
   const stateDirectory = mkdtempSync(join(tmpdir(), "interrex-jobs-"));

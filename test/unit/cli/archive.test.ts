@@ -1,6 +1,6 @@
 /** What `backups` says can be recovered. */
 import { expect, test } from "vitest";
-import { renderArchive } from "../../../cli/render/archive.ts";
+import { renderArchive } from "#shared/protocol/listing-text.ts";
 
 const WINDOW = { fromWallMs: Date.UTC(2026, 2, 7, 2, 4, 12, 1), toWallMs: Date.UTC(2026, 2, 14, 9, 31, 20, 999) };
 const SEEN = { windows: [WINDOW], member: "db1", ageMs: 4_000, isCurrent: true, gap: null, failingOn: [] };

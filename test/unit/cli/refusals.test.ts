@@ -113,7 +113,6 @@ describe("an operation that failed", () => {
     "candidates-diverged": true,
     "loss-exceeds-limit": true,
     "commits-missing": true,
-    "failover-budget-spent": true,
     "target-not-eligible": true,
     "target-behind": true,
     "upstream-writable": true,

@@ -589,7 +589,7 @@ const CASES: Case[] = [
     first: waitForLease,
   },
   // Only earlier versions have stored the last code.
-  ...(["promotion-failed", "target-behind", "failover-budget-spent"] as const).map((code) => ({
+  ...(["promotion-failed", "target-behind"] as const).map((code) => ({
     code,
     typed: ["failover"],
     provoke: abortedWith(code),

@@ -6,11 +6,10 @@ import { getBackups, findJobOrder } from "#shared/core/cluster/jobs/records.ts";
 import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import { newLiveState } from "#shared/core/cluster/state/state.ts";
-import type { ArchiveReport } from "#shared/domain/archive.ts";
-import type { BackupReport } from "#shared/domain/backup.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, runningCluster, send } from "./builders.ts";
 import { killServer, live, say } from "./living.ts";
+import type { ArchiveReport, BackupReport } from "#shared/domain/messages.ts";
 
 const WINDOWS = [{ fromWallMs: 100, toWallMs: 2_000 }];
 const GAP = { detail: "000000010000000000000007 is missing" };

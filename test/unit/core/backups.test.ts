@@ -4,10 +4,10 @@ import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { listJobs } from "#shared/core/cluster/jobs/records.ts";
 import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import type { BackupReport } from "#shared/domain/backup.ts";
-import { type JobRequest, type JobRun, newJobRun } from "#shared/domain/jobs.ts";
+import { type JobRequest, newJobRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, poll, runningCluster, send } from "./builders.ts";
 import { killServer, live, restartCoordinator, say } from "./living.ts";
+import type { BackupReport, JobRun } from "#shared/domain/messages.ts";
 
 function report(cluster: Cluster, hosts: readonly string[], more: Partial<BackupReport> = {}): void {
   const usual = { tool: "command", needsPrimary: false, canRestore: true } as const;

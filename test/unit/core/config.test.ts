@@ -6,10 +6,11 @@ import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { OperationRecord, OperatorRequest } from "#shared/core/cluster/state/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ConfigEdit } from "#shared/domain/config-rules.ts";
-import { type ConfigDocument, type ConfigOrder, type ConfigOutcome, NO_CONFIG } from "#shared/domain/server-config.ts";
+import { NO_CONFIG } from "#shared/domain/server-config.ts";
 import { renderTranscript } from "#shared/protocol/transcript.ts";
 import { ask, healthyPoll, MEMBERS, poll, runningCluster, setDurable } from "./builders.ts";
 import { type Fault, killServer, live, restartCoordinator, say } from "./living.ts";
+import type { ConfigDocument, ConfigOrder, ConfigOutcome } from "#shared/domain/messages.ts";
 
 const WELL = { ok: true as const, awaitsRestart: [], overridden: [] };
 const FAILED: ConfigOutcome = { ok: false, code: "login-refused", detail: "nobody can log in" };

@@ -1,17 +1,12 @@
 /** What the coordinator makes of the sessions that a switch would cut. Spec: KEEP-6 */
 import { expect, test } from "vitest";
 import { buildStatus } from "#shared/core/cluster/views/status.ts";
-import {
-  type CutForecast,
-  buildForecastSamples,
-  describeCutForecast,
-  describeFailoverForecast,
-  type WouldCut,
-} from "#shared/domain/cut-forecast.ts";
+import { buildForecastSamples, describeCutForecast, describeFailoverForecast } from "#shared/domain/cut-forecast.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, type Cluster, passWithout, poll, ROUTER, runningCluster } from "./builders.ts";
 import { listen, reasonsOf } from "./listening.ts";
 import { live, liveUntil, say } from "./living.ts";
+import type { CutForecast, WouldCut } from "#shared/domain/messages.ts";
 
 const keeping = (...wouldCut: WouldCut[]): CutForecast => ({ keepsSessions: true, wouldCut });
 const NOT_KEEPING = { keepsSessions: false, wouldCut: [{ reason: "not-kept", count: 7 }] };

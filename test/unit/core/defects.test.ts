@@ -6,8 +6,12 @@ import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import { profileOrder } from "#shared/core/cluster/members/profiles.ts";
 import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
-import { UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
-import type { IndexCollation, ServerProfile } from "#shared/domain/server-profile.ts";
+import {
+  UNKNOWN_HEALTH,
+  type ProblemReport,
+  type IndexCollation,
+  type ServerProfile,
+} from "#shared/domain/messages.ts";
 import {
   ask,
   type Cluster,

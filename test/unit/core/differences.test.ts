@@ -4,8 +4,7 @@ import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/probl
 import { profileOrder } from "#shared/core/cluster/members/profiles.ts";
 import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import type { LoginRule } from "#shared/domain/login-rules.ts";
-import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
-import type { ServerProfile } from "#shared/domain/server-profile.ts";
+import { UNKNOWN_HEALTH, type ServerProfile } from "#shared/domain/messages.ts";
 import {
   ask,
   type Cluster,

@@ -1,10 +1,11 @@
 /** Which sessions of the primary are said to bypass the connectors. Spec: SWITCH-13 */
 import { expect, test } from "vitest";
 import { buildStatus } from "#shared/core/cluster/views/status.ts";
-import { type ClientGroup, describeDirectSessions, formatDirectSessions } from "#shared/domain/direct-sessions.ts";
+import { describeDirectSessions, formatDirectSessions } from "#shared/domain/direct-sessions.ts";
 import { ask, type Cluster, ROUTER, runningCluster } from "./builders.ts";
 import { endOf, listen, reasonsOf } from "./listening.ts";
 import { live, liveUntil, restartCoordinator, say, serverOf } from "./living.ts";
+import type { ClientGroup } from "#shared/domain/messages.ts";
 
 const [APP, DB1, OTHER, SOCKET] = ["10.0.0.5", "10.0.0.1", "10.0.0.9", ""];
 

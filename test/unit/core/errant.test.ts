@@ -2,8 +2,7 @@
 import { expect, test } from "vitest";
 import { buildDivergence } from "#shared/core/cluster/members/errant.ts";
 import { listProblems } from "#shared/core/cluster/problems/problems.ts";
-import type { Errant } from "#shared/domain/errant.ts";
-import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { type MemberServerReport, UNKNOWN_HEALTH, type Errant } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, runningCluster, setDurable } from "./builders.ts";
 import { killServer, live, say, serverOf } from "./living.ts";
 

@@ -11,9 +11,9 @@ import {
 import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problems/problem-list.ts";
 import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state/state.ts";
-import { CHECK_TIMEOUT_MS, type CheckResult, type HostChecks } from "#shared/domain/host-check.ts";
+import { CHECK_TIMEOUT_MS, type HostChecks } from "#shared/domain/host-check.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
-import type { Poll } from "#shared/domain/messages.ts";
+import type { Poll, CheckResult } from "#shared/domain/messages.ts";
 import { ask, clocksAt, MEMBERS, ROUTER, runningCluster } from "./builders.ts";
 import { killServer, live, liveUntil } from "./living.ts";
 import { NO_RESPONSE_CODES } from "#shared/domain/host-check.ts";

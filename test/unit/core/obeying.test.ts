@@ -5,8 +5,7 @@ import { findReplaceBlocker } from "#shared/core/member/rebuild.ts";
 import { begin } from "#shared/core/member/step.ts";
 import type { MemberStep } from "#shared/core/member/state.ts";
 import { usesNewestSyncSet } from "#shared/core/member/sync.ts";
-import { MAX_RESULT_TEXT, type ServerReport, type SyncSet } from "#shared/domain/messages.ts";
-import { zPoll } from "#shared/protocol/wire.ts";
+import type { ServerReport, SyncSet } from "#shared/domain/messages.ts";
 import { clocksAt, IN_RECOVERY, STOPPED, WRITABLE } from "./builders.ts";
 import {
   commandOf,
@@ -22,6 +21,8 @@ import {
   underPolicy,
   type Member,
 } from "./member-events.ts";
+import { MAX_RESULT_TEXT } from "#shared/domain/wire/limits.ts";
+import { zPoll } from "#shared/domain/wire/poll.ts";
 
 /** The tasks that a step hands to the engine. */
 function tasksIn({ effects }: MemberStep) {

@@ -7,10 +7,11 @@ import { NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raise
 import { evaluateReadiness } from "#shared/core/cluster/views/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state/state.ts";
 import { buildStatus } from "#shared/core/cluster/views/status.ts";
-import type { CheckResult, HostChecks } from "#shared/domain/host-check.ts";
+import type { HostChecks } from "#shared/domain/host-check.ts";
 import { newJobRun } from "#shared/domain/jobs.ts";
 import { ask, REPLICAS, runningCluster, setDurable } from "./builders.ts";
 import { killServer, live, say } from "./living.ts";
+import type { CheckResult } from "#shared/domain/messages.ts";
 
 // Each test plays minutes of polls.
 vi.setConfig({ testTimeout: 120_000 });

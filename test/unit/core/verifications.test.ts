@@ -3,11 +3,11 @@ import { expect, test } from "vitest";
 import { lastGoodJob, listJobs } from "#shared/core/cluster/jobs/records.ts";
 import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
 import { evaluateProduction } from "#shared/core/cluster/views/production.ts";
-import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { type JobRecord, type JobRequest, type JobRun, type ListedJobKind, newJobRun } from "#shared/domain/jobs.ts";
+import { type JobRecord, type JobRequest, type ListedJobKind, newJobRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, poll, runningCluster, send } from "./builders.ts";
 import { killServer, live, restartCoordinator, say } from "./living.ts";
+import type { RecoveryWindow, JobRun } from "#shared/domain/messages.ts";
 
 const HOUR_MS = 3_600_000;
 

@@ -11,8 +11,8 @@ import {
 } from "#shared/core/cluster/state/state.ts";
 import { buildStatus } from "#shared/core/cluster/views/status.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
-import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
-import { describeWatchedLoss, type OtherManager, type WatchEvent } from "#shared/domain/watch.ts";
+import { type MemberServerReport, UNKNOWN_HEALTH, type OtherManager } from "#shared/domain/messages.ts";
+import { describeWatchedLoss, type WatchEvent } from "#shared/domain/watch.ts";
 import { zStatus } from "#shared/protocol/api.ts";
 import {
   ask,

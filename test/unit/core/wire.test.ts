@@ -1,9 +1,9 @@
 /** Whatever a member has been through, its next poll is of the protocol: a poll that is not would be refused whole. */
 import { describe, expect, test } from "vitest";
 import { buildMemberPoll } from "#shared/core/member/poll.ts";
-import { zPoll } from "#shared/protocol/wire.ts";
 import { clocksAt } from "./builders.ts";
 import { memberEvents, memberPhases, type MemberEventKind, type MemberPhaseKind } from "./member-events.ts";
+import { zPoll } from "#shared/domain/wire/poll.ts";
 
 const orders = ["told-to-promote", "told-to-adopt", "told-to-fence", "told-to-follow"] as const;
 

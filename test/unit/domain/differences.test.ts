@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { compareProfiles, NO_LOCALE } from "#shared/domain/differences.ts";
 import { type LoginRule, findRejectedLogins } from "#shared/domain/login-rules.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import type { ServerProfile } from "#shared/domain/server-profile.ts";
+import type { ServerProfile } from "#shared/domain/messages.ts";
 
 function rulesOf(text: string): LoginRule[] {
   return text.split(";").flatMap((line) => {

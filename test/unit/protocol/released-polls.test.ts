@@ -1,7 +1,7 @@
 /** Polls of released agents are understood, and what those agents accept as a reply is known. */
 import { describe, expect, test } from "vitest";
-import { zPoll } from "#shared/protocol/wire.ts";
 import { readExchanges, PREVIOUS, replySchema } from "../../fixtures/released/read.ts";
+import { zPoll } from "#shared/domain/wire/poll.ts";
 
 describe.each(PREVIOUS)("the released version %s", (version) => {
   const exchanges = readExchanges(version);

@@ -1,9 +1,11 @@
 import { describe, expect, it, test } from "vitest";
 import { z } from "zod";
 import { zCreate, zOperatorCommand, zStatus } from "#shared/protocol/api.ts";
-import { zCommand, zPoll, zReply } from "#shared/protocol/wire.ts";
 import { UNKNOWN_HEALTH, type Command, type Poll, type Reply, type Upstream } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
+import { zCommand } from "#shared/domain/wire/commands.ts";
+import { zPoll } from "#shared/domain/wire/poll.ts";
+import { zReply } from "#shared/domain/wire/reply.ts";
 
 /** One value for every shape that the types allow at each place of a poll. */
 const CLOCKS = { monoMs: 1.5, bootMs: 2, wallMs: 3 };

@@ -3,9 +3,9 @@ import { existsSync, globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
-import { zCommand } from "#shared/protocol/wire.ts";
 import { guaranteesIn, readPages, rulesIn } from "../../tools/spec-index/rules.ts";
 import { readTags } from "../../tools/spec-index/tags.ts";
+import { zCommand } from "#shared/domain/wire/commands.ts";
 
 const ROOT = new URL("../../../", import.meta.url);
 const PAGES = readPages(fileURLToPath(ROOT));

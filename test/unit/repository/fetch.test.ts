@@ -3,8 +3,8 @@ import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from 
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { mysqlDirectory, NotInstalled } from "../../support/harness/binaries.ts";
-import { cached, cacheDirectory, fetchOnce, NotFetched } from "../../support/harness/fetch/cache.mjs";
-import { fromConda } from "../../support/harness/fetch/conda.mjs";
+import { cached, cacheDirectory, fetchOnce, NotFetched } from "../../../scripts/fetch/cache.mjs";
+import { fromConda } from "../../../scripts/fetch/conda.mjs";
 
 let directory: string;
 

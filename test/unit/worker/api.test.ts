@@ -6,7 +6,6 @@ import { zCreated, zEvents, zOperation, zStatus, type OperationStatus, type Stat
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
 import { REPLY_SIGNATURE_HEADER, buildSignedReplyText } from "#shared/protocol/reply-signature.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { zReply } from "#shared/protocol/wire.ts";
 import { newToken, type TokenKind } from "../../../worker/auth/token.ts";
 import { createMacs } from "../../../worker/auth/mac.ts";
 import { it } from "./fixtures.ts";
@@ -28,6 +27,7 @@ import {
   stored,
   stub,
 } from "./service.ts";
+import { zReply } from "#shared/domain/wire/reply.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 

@@ -2,9 +2,8 @@
 import { evictDurableObject, runInDurableObject } from "cloudflare:test";
 import { expect } from "vitest";
 import { zIncident, zIncidents } from "#shared/protocol/incidents.ts";
-import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type SessionMoves } from "#shared/domain/messages.ts";
 import { parseLsn, formatLsn } from "#shared/domain/position.ts";
 import { formatAvailability } from "#shared/protocol/incident-text.ts";
 import { TIMINGS } from "#shared/domain/timing.ts";

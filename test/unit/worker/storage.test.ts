@@ -2,11 +2,10 @@ import { abortAllDurableObjects, evictDurableObject, runInDurableObject } from "
 import { env } from "cloudflare:workers";
 import { describe, expect } from "vitest";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { zReply } from "#shared/protocol/wire.ts";
 import { attempt } from "../../../worker/object/attempt.ts";
 import { isSetUp, migrate, MIGRATIONS, type Migration } from "../../../worker/object/migrations.ts";
 import { EVENTS_KEPT, OPERATIONS_KEPT, Store } from "../../../worker/object/store.ts";
-import { upgradeState } from "../../../worker/object/upgrade.ts";
+import { upgradeState } from "../../../worker/object/state-migration.ts";
 import { it } from "./fixtures.ts";
 import {
   ask,
@@ -22,6 +21,7 @@ import {
   stored,
   stub,
 } from "./service.ts";
+import { zReply } from "#shared/domain/wire/reply.ts";
 
 interface LeaseRow {
   body: string | null;

@@ -3,11 +3,11 @@ import { expect } from "vitest";
 import type { Created, Events } from "#shared/protocol/api.ts";
 import { zHostView } from "#shared/protocol/hosts.ts";
 import { zReadiness } from "#shared/protocol/readiness.ts";
-import { zReply } from "#shared/protocol/wire.ts";
 import { buildNotification } from "../../../worker/webhooks/notifications.ts";
 import { it } from "./fixtures.ts";
 import { ScriptedMember } from "./members.ts";
 import { ask, CREATE, operations, refusedWith, round, roundsUntil, type Service, status } from "./service.ts";
+import { zReply } from "#shared/domain/wire/reply.ts";
 
 const ALPHA = "/v1/dataservices/alpha";
 const { primary: _, ...WITHOUT_PRIMARY } = CREATE;

@@ -1,5 +1,5 @@
 /** `/v1/dataservices/{s}/backups` and `/verifications`: lists recent jobs, starts a job, and cancels it. */
-import { JOB_NOUNS, LISTED_JOB_KINDS, type ListedJobKind } from "#shared/domain/jobs.ts";
+import { JOB_NOUNS, type ListedJobKind } from "#shared/domain/jobs.ts";
 import {
   type Backup,
   type BackupList,
@@ -14,6 +14,7 @@ import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { unwrap } from "../problems.ts";
 import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./common.ts";
+import { LISTED_JOB_KINDS } from "#shared/domain/wire/limits.ts";
 
 const JOB_DOCS = {
   backup: {

@@ -1,11 +1,11 @@
 /** The dataservice's CA: its own certificate, and those that it issues for connectors. */
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zAuthorityCertificate, zCertificate, zCertificateRequest } from "#shared/protocol/certificates.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { unwrap } from "../problems.ts";
 import { body, json, errorResponses, SECURITY, zPath } from "./common.ts";
+import { zName } from "#shared/domain/wire/common.ts";
 
 const showAuthority = createRoute({
   operationId: "showAuthority",

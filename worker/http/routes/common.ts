@@ -2,7 +2,7 @@
 import { z } from "@hono/zod-openapi";
 import { zShownLoss } from "#shared/protocol/api.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
-import { zAddress, zName } from "#shared/protocol/wire.ts";
+import { zAddress, zName } from "#shared/domain/wire/common.ts";
 
 const zProblem = z
   .object({

@@ -1,7 +1,6 @@
 /** `/v1/dataservices`: creating, listing, showing and deleting them. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zCreate, zCreated, zDataservices, zStatus, type Create } from "#shared/protocol/api.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import type { Context } from "hono";
 import { refuseCreation } from "../../object/creation.ts";
 import type { Deletion } from "../../object/registry.ts";
@@ -9,6 +8,7 @@ import type { App } from "../env.ts";
 import { coordinator, makeChange, registry } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
 import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./common.ts";
+import { zName } from "#shared/domain/wire/common.ts";
 
 const createDataservice = createRoute({
   operationId: "createDataservice",

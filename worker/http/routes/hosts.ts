@@ -12,11 +12,11 @@ import {
   zRouterToAdd,
   zSiteChange,
 } from "#shared/protocol/hosts.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
 import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./common.ts";
+import { zName } from "#shared/domain/wire/common.ts";
 
 const members = "/v1/dataservices/{s}/members";
 const routers = "/v1/dataservices/{s}/routers";

@@ -3,7 +3,6 @@ import { findSecretProblem } from "#shared/domain/secret-text.ts";
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import type { RpcResult } from "../../rpc-result.ts";
 import { authenticateAnyScope } from "../authenticate.ts";
@@ -12,6 +11,7 @@ import { type MeasuredDataservice, METRICS } from "../metrics.ts";
 import { coordinator, registry } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
 import { errorResponses, SECURITY, json } from "./common.ts";
+import { zName } from "#shared/domain/wire/common.ts";
 
 /** Prometheus' default scrape timeout. Prometheus sends the actual value in a request header. */
 const SCRAPE_TIMEOUT_S = 10;

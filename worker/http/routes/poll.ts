@@ -4,7 +4,6 @@ import { createRoute, type OpenAPIHono, z } from "@hono/zod-openapi";
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import { describeUnsupported, PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { zPoll, zReply } from "#shared/protocol/wire.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { dropRowValues } from "#shared/domain/row-values.ts";
 import {
@@ -18,6 +17,8 @@ import { coordinator } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
 import { body, json, errorResponses, SECURITY, zPath } from "./common.ts";
 import { parseBearerToken } from "../../auth/token.ts";
+import { zPoll } from "#shared/domain/wire/poll.ts";
+import { zReply } from "#shared/domain/wire/reply.ts";
 
 /** Polls are nearly all of the requests, so their schema is compiled. workerd allows that only while the Worker starts. */
 const zCompiledPoll = z.compile(zPoll);

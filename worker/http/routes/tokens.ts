@@ -2,7 +2,6 @@
 import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zToken, zTokenCreated, zTokens, zTokenSpec } from "#shared/protocol/api.ts";
 import { zHostView } from "#shared/protocol/hosts.ts";
-import { zName } from "#shared/protocol/wire.ts";
 import { parseBearerToken, monitorToken } from "../../auth/token.ts";
 import { getCachedMacs } from "../authenticate.ts";
 import type { App } from "../env.ts";
@@ -19,6 +18,7 @@ import {
   zIdempotencyHeader,
 } from "./common.ts";
 import { zTokenExpiry } from "#shared/protocol/rotation.ts";
+import { zName } from "#shared/domain/wire/common.ts";
 
 const showHost = createRoute({
   operationId: "showHost",

@@ -2,9 +2,9 @@
 import { useMemo, useState } from "hono/jsx/dom";
 import type { EventLine } from "#shared/protocol/api.ts";
 import { type EventFilter, matchesEventFilter, formatRequester, type Topic } from "#shared/protocol/event-filter.ts";
-import { formatEventData } from "../../../cli/render/events.ts";
 import { formatExactClock } from "../format.ts";
 import { Sentence } from "./problems.tsx";
+import { formatEventData } from "#shared/protocol/event-data.ts";
 
 /** This many lines are shown at first, and added by each "Show more". */
 const LINES = 30;

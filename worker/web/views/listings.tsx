@@ -6,15 +6,19 @@ import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import type { Config } from "#shared/protocol/config.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import { formatRequester } from "#shared/protocol/event-filter.ts";
-import { renderArchive } from "../../../cli/render/archive.ts";
-import { CONFIG_STATES } from "../../../cli/render/config.ts";
-import { EFFECT_TEXTS, labelDifference } from "../../../cli/render/differences.ts";
-import { renderWarnings, formatJobSize } from "../../../cli/render/jobs.ts";
-import { shellLine } from "../../../cli/render/production.ts";
 import { formatClock } from "../format.ts";
 import type { ResourceSource } from "../resource.ts";
 import { Panel, type PanelRow, Table } from "./panel.tsx";
 import { Remedy, Sentence } from "./problems.tsx";
+import {
+  renderArchive,
+  CONFIG_STATES,
+  EFFECT_TEXTS,
+  labelDifference,
+  renderWarnings,
+  formatJobSize,
+  shellLine,
+} from "#shared/protocol/listing-text.ts";
 
 const NOTHING_SET =
   "Nothing is set: each server uses only its host's own files. `rex help config` shows how to change that.";

@@ -4,7 +4,6 @@
  * replica first waits for the primary to do so. Spec: BINLOG-1, BINLOG-3
  */
 import { basename } from "node:path";
-import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { listLogFiles } from "../../../engine/binlog/log/files.ts";
 import { listDirectory, openStore } from "./bucket-store.ts";
 import { Copier, type BinlogSource, type CopierOptions, type WantedRange } from "./copier.ts";
@@ -15,6 +14,7 @@ import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
 import { toBackupPosition } from "./recovery.ts";
 import { Scrub } from "./scrub.ts";
 import type { ArchiveStore } from "./store.ts";
+import type { RecoveryWindow } from "#shared/domain/messages.ts";
 
 /**
  * How long a replica waits for the primary to fill a hole, and how long a member waits before it retries a hole that it

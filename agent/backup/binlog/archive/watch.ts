@@ -2,7 +2,6 @@
  * Sends the archive process what the agent knows about the server, and reports the state of the archive. The only task
  * that waits for archiving is a rebuild, which is about to discard the binary log. Spec: BINLOG-1, BINLOG-3
  */
-import type { ArchiveReport } from "#shared/domain/archive.ts";
 import { parseLsn, type Position, positionNumber } from "#shared/domain/position.ts";
 import { isBucket } from "../../../config/backup-keys.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -14,6 +13,7 @@ import type { KnownBackup, ArchiveRound, RoundResult } from "./archiver.ts";
 import { ArchiveProcess } from "./process.ts";
 import type { Job } from "../../../os/job.ts";
 import type { ArchivingMember } from "../../messages.ts";
+import type { ArchiveReport } from "#shared/domain/messages.ts";
 
 const ROUND_EVERY_MS = 2_000;
 /** Requests to a bucket cost money, so it is left alone for this long after a round. */

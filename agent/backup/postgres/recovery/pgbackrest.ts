@@ -1,7 +1,6 @@
 /** Plans a recovery from pgBackRest's repositories, whose archive can be listed beforehand. */
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
-import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { formatRecoveryTime } from "#shared/domain/recovery.ts";
 import { runScript, type Job } from "../../../os/job.ts";
 import { shellQuote } from "#shared/domain/shell-words.ts";
@@ -29,6 +28,7 @@ import { archiveNow, archiveLastPrimarySegment } from "./primary.ts";
 import { estimateMemory, recoverCopy } from "./recovered.ts";
 import { ARCHIVE_NOW_HINT } from "./replay.ts";
 import { findPrograms } from "./server.ts";
+import type { RecoveryWindow } from "#shared/domain/messages.ts";
 
 /**
  * The disk space to allow for WAL that stays on disk after it was replayed. More is needed if checkpoints are far

@@ -5,7 +5,6 @@
  * `SET PERSIST` exists only on MySQL, and would mix these values with the operator's own. `SET GLOBAL name = DEFAULT`
  * cannot reset a value, because it ignores the host's option files.
  */
-import type { ConfigContent, OverriddenSetting } from "#shared/domain/server-config.ts";
 import { changedNames, type ConfigTask, type Configurer, type ConfigEffect } from "../../config/configurer.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import {
@@ -42,6 +41,7 @@ import {
   computeWantedValues,
   withScratch,
 } from "./values.ts";
+import type { ConfigContent, OverriddenSetting } from "#shared/domain/messages.ts";
 
 /**
  * The server reads these variables only when its replication threads start, or refuses to change them while the threads

@@ -3,11 +3,11 @@
  * end of its main option file.
  */
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
-import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { BLOCK_TITLE, MANAGED_FILE_HEADER } from "../../config/configurer.ts";
 import { parseOptionLine } from "../connection/option-file.ts";
 import { ManagedOptionFile } from "./own-options.ts";
 import type { Change } from "../../../os/file-changes.ts";
+import type { ConfigContent } from "#shared/domain/messages.ts";
 
 /** The name starts with `zzz`, because the server reads the files of a directory in alphabetical order. */
 export const MANAGED_OPTIONS = { file: "zzz-interrex-config.cnf", title: BLOCK_TITLE };

@@ -2,7 +2,6 @@
  * Finds errant transactions, which a server has and its primary does not, and reads them from the server's binary log.
  */
 import { open } from "node:fs/promises";
-import { type Errant, type ErrantTransaction, MAX_ERRANT } from "#shared/domain/errant.ts";
 import {
   type ConnectionTarget,
   isEnabled,
@@ -16,6 +15,8 @@ import { BinlogEventReader } from "../log/events.ts";
 import { listLogFiles } from "../log/files.ts";
 import { readMetadata } from "../server/metadata.ts";
 import { truncateText, describeTransaction } from "./statements.ts";
+import type { Errant, ErrantTransaction } from "#shared/domain/messages.ts";
+import { MAX_ERRANT } from "#shared/domain/wire/limits.ts";
 
 /** How an engine compares the GTIDs of two servers. */
 export interface GtidDialect {

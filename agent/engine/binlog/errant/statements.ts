@@ -1,5 +1,4 @@
 /** Describes what a transaction in a binary log did, without revealing passwords or row values. */
-import { MAX_ERRANT } from "#shared/domain/errant.ts";
 import {
   type BinlogEvent,
   type BinlogEventReader,
@@ -8,6 +7,7 @@ import {
   parseQueryStatement,
   XID,
 } from "../log/events.ts";
+import { MAX_ERRANT } from "#shared/domain/wire/limits.ts";
 
 const NAME = "(?:[\\w$]+|`[^`]+`)";
 const TABLE = `${NAME}(?:\\s*\\.\\s*${NAME})?`;

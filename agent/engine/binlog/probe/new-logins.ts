@@ -1,6 +1,5 @@
 /** Tries the logins that a failover needs, on new connections. Spec: REACH-4 */
-import type { ProblemReport } from "#shared/domain/messages.ts";
-import type { ReachFinding } from "#shared/domain/reach.ts";
+import type { ProblemReport, ReachFinding } from "#shared/domain/messages.ts";
 import { problemReport, refusedStreamReport } from "../../engine.ts";
 import { withLoginOrigin } from "../../replication-login.ts";
 import { getErrorMessage } from "../../requirements.ts";

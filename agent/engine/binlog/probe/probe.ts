@@ -1,7 +1,7 @@
 /** Observes a server: by queries while it runs, and from its files when it is dead. */
 import { dirname, resolve } from "node:path";
 import { POSITION_REFUSED } from "#shared/domain/engines.ts";
-import { type LogPoint, MAX_HEALTH_REPORT, UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
+import { type LogPoint, UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
 import { parseLsn, formatLsn, positionNumber, type Position } from "#shared/domain/position.ts";
 import { Deadline, OutOfTime, withTimeout } from "../../../os/deadline.ts";
 import { AckTimer } from "../../ack-timer.ts";
@@ -56,6 +56,7 @@ import { findReplayFailure } from "./replay-failure.ts";
 import { StatusSession } from "./status-session.ts";
 import { ReplacedProgramWatch } from "../../replaced-program.ts";
 import { retry } from "../../../os/wait.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 const PURGE_RETRY = { times: 10, everyMs: 10 };
 const LOGIN_CHECK_MS = 2_000;

@@ -5,7 +5,7 @@
  * The server counts the statements that control replication. A count that grows while the agent sends none shows that
  * an administrator is working. Spec: CHOOSE-9
  */
-import { type Endpoint, MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
+import type { Endpoint } from "#shared/domain/messages.ts";
 import { Deadline, withTimeout } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import { type Observation, problemReport } from "../../engine.ts";
@@ -15,6 +15,7 @@ import { runQuery, type Control } from "../control.ts";
 import { readMetadata } from "../server/metadata.ts";
 import { readSemiSyncStatus } from "./semi-sync.ts";
 import { replicaStatus } from "./status.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 /**
  * How long to wait for the administrator's next statement. The recovery of a member waits twice as long for that

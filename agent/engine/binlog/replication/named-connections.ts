@@ -3,7 +3,7 @@
  * and MySQL's channels if there are several. The agent never removes one, because it may hold the only copy of its
  * credentials.
  */
-import { type Endpoint, MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
+import type { Endpoint, ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
 import { failing, type CheckFinding, passing } from "../../requirements.ts";
 import { Refusal } from "../../refusal.ts";
@@ -11,6 +11,7 @@ import { type QueryFn, quoteString, type Row, columnText } from "../connection/c
 import { runQuery, type Control } from "../control.ts";
 import { tlsClause, parseReplicaTls } from "./tls-clause.ts";
 import { withMariadbColumns, findManagedConnection } from "./status.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 type EngineKind = "mariadb" | "mysql";
 export interface ReplicationConnections {

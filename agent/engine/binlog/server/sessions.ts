@@ -1,5 +1,4 @@
 /** Lists and terminates client sessions. Replication, the server's own threads and the agent's sessions are spared. */
-import type { Transaction } from "#shared/domain/transactions.ts";
 import {
   type ServerConnection,
   getErrorCode,
@@ -13,6 +12,7 @@ import { IS_EVENT_SQL } from "./running-events.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
 import { type Control, taskPollOptions } from "../control.ts";
+import type { Transaction } from "#shared/domain/messages.ts";
 
 /** ER_NO_SUCH_THREAD: the session has already ended. */
 const NO_SUCH_THREAD = 1_094;

@@ -1,5 +1,5 @@
 /** Lists the open transactions and running statements of a server's clients, and its running events. */
-import { LONG_TRANSACTION_MS, type Transaction } from "#shared/domain/transactions.ts";
+import { LONG_TRANSACTION_MS } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import type { OpenTransactions } from "../../driver.ts";
 import { hasTooFewReplicas, readSemiSyncState } from "../conditions/semi-sync.ts";
@@ -15,6 +15,7 @@ import {
   TRANSACTIONS_EVERY_MS,
 } from "./sessions.ts";
 import { pause, until } from "../../../os/wait.ts";
+import type { Transaction } from "#shared/domain/messages.ts";
 
 export interface TransactionContext extends SessionContext {
   events: RunningEvents;

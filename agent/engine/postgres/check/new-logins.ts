@@ -1,11 +1,11 @@
 /** Tries the logins that a failover needs, on new connections. Spec: REACH-4 */
-import type { ReachFinding } from "#shared/domain/reach.ts";
 import { problemReport, refusedStreamReport } from "../../engine.ts";
 import { withLoginOrigin } from "../../replication-login.ts";
 import { explainLoginError } from "./remedies.ts";
 import { type ConnectionTarget, getErrorCode, isServerError, ServerConnection } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";
 import { diagnoseRefusal } from "../probe/problems.ts";
+import type { ReachFinding } from "#shared/domain/messages.ts";
 
 export async function tryOwnLogin(target: ConnectionTarget, dataDirectory: string, ms: number): Promise<ReachFinding> {
   const connection = new ServerConnection(target);

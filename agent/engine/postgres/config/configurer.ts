@@ -1,5 +1,4 @@
 /** Checks and applies the changes of `rex config` on a PostgreSQL server. */
-import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { retry } from "../../../os/wait.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { signal } from "../../../os/processes.ts";
@@ -29,6 +28,7 @@ import {
   type SettingsSnapshot,
   querySettings,
 } from "./values.ts";
+import type { ConfigContent } from "#shared/domain/messages.ts";
 
 const POLL_EVERY_MS = 50;
 /** A login may arrive before the reload has taken effect, so it is retried. */

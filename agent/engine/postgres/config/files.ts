@@ -7,7 +7,6 @@
  */
 import { existsSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
-import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { getBlockLines, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
 import { BLOCK_TITLE, MANAGED_FILE_HEADER, listHbaRules } from "../../config/configurer.ts";
 import { Refusal } from "../../refusal.ts";
@@ -15,6 +14,7 @@ import { parseSettings, renderSettings, type Setting } from "../files/configurat
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
 import { type Change, deleteFile, putFile, readIfExistsForSetup } from "../../../os/file-changes.ts";
+import type { ConfigContent } from "#shared/domain/messages.ts";
 
 const MANAGED_FILE = "interrex.conf";
 const INCLUDE = { title: BLOCK_TITLE, lines: [`include_if_exists = '${MANAGED_FILE}'`], place: "last" } as const;

@@ -1,8 +1,8 @@
 /** Reads a PostgreSQL server's settings, and compares them with the values that an operator has typed. */
-import type { OverriddenSetting } from "#shared/domain/server-config.ts";
 import type { ConfigTask } from "../../config/configurer.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
+import type { OverriddenSetting } from "#shared/domain/messages.ts";
 
 export const CONFIG_QUERY_TIMEOUT_MS = 10_000;
 

@@ -2,9 +2,10 @@
  * Finds the collations that indexes use and whose version on this host may differ from the version that the indexes
  * were built with. The same visits to the databases find the installed extensions. Spec: DEFECT-5
  */
-import { type IndexCollation, MAX_PROFILE } from "#shared/domain/server-profile.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Row } from "../connection/connection.ts";
+import type { IndexCollation } from "#shared/domain/messages.ts";
+import { MAX_PROFILE } from "#shared/domain/wire/limits.ts";
 
 /**
  * Each database needs its own connection. So one call queries only the least recently visited databases, and uses

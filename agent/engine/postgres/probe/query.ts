@@ -1,9 +1,9 @@
 /** The probe's query, and the functions that parse its result. */
-import { MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
 import { type Lsn, normalizeLsn, parseLsn } from "#shared/domain/position.ts";
 import type { AckSample } from "../../ack-timer.ts";
 import type { Row } from "../connection/connection.ts";
 import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 /**
  * A WAL receiver that has received no message counts as streaming only after this time, because until then its upstream

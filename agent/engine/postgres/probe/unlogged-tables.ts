@@ -1,10 +1,11 @@
 /** Tracks a primary's unlogged tables that have rows, because every switch, failover and restart empties them. Spec: LOSS-4 */
 import { stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
-import { MAX_HEALTH_REPORT, type UnloggedTables } from "#shared/domain/messages.ts";
+import type { UnloggedTables } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { listInitForks } from "./tables.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 const MAX_NAMES = 8;
 const TIMEOUT_MS = 2_000;

@@ -1,8 +1,9 @@
 /** Watches how many transaction ids and multixact ids a primary has left before it refuses writes to prevent a wraparound. */
-import { MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
+import type { ProblemReport } from "#shared/domain/messages.ts";
 import { shellQuote } from "#shared/domain/shell-words.ts";
 import { problemReport } from "../../engine.ts";
 import type { ConnectionTarget, Row } from "../connection/connection.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/wire/limits.ts";
 
 type Query = (sql: string) => Promise<Row[]>;
 

@@ -1,12 +1,19 @@
 /** The jobs `check` and `prepare`: whatever can be found out and done while clients still write. Spec: UPGRADE-2 */
 import { accessSync, constants, lstatSync } from "node:fs";
 import { dirname, join } from "node:path";
-import type { UpgradeOrder } from "#shared/domain/upgrade.ts";
 import { listIfExists } from "../../../os/files.ts";
 import { readSystemdUnit } from "../../../os/processes.ts";
 import { operatorRestoreCommand } from "../files/operator-arguments.ts";
 import { isMemberSlot } from "../replication/slots.ts";
-import { loginVariables, makeOwnDirectory, query, replicationPassword, runTool, type UpgradeHost } from "./host.ts";
+import {
+  loginVariables,
+  makeOwnDirectory,
+  query,
+  replicationPassword,
+  runTool,
+  type UpgradeHost,
+  type UpgradeFindings,
+} from "./host.ts";
 import {
   type Layout,
   MANUAL,
@@ -19,6 +26,7 @@ import {
 } from "./layout.ts";
 import { FACTS_SQL, initdbArguments, type LiveServerFacts, rehearse } from "./rehearsal.ts";
 import { removeUnused } from "./sides.ts";
+import type { UpgradeOrder } from "#shared/domain/messages.ts";
 
 const OBSTACLES_SQL = `
   SELECT ARRAY(SELECT spcname::text FROM pg_tablespace WHERE oid >= 16384) AS tablespaces,
@@ -37,10 +45,7 @@ const KEPT_SETTINGS =
   );
 
 /** Returns how long `pg_upgrade` has taken in the rehearsal. Every host rehearses, because each needs the extensions. */
-export async function checkHost(
-  host: UpgradeHost,
-  { job, to }: UpgradeOrder,
-): Promise<{ label: string; detail: string }> {
+export async function checkHost(host: UpgradeHost, { job, to }: UpgradeOrder): Promise<UpgradeFindings> {
   const { options, stateDirectory, signal, isPrimary } = host;
   // This host was away when an earlier upgrade was given up.
   if (readLayout(stateDirectory)?.old.data === options.dataDirectory) await removeUnused(host, "new");
@@ -73,7 +78,7 @@ export async function checkHost(
       ...initdbArguments(facts, to),
     ]);
   return {
-    label: String(upgradeMs),
+    upgrade: { rehearsedMs: Math.ceil(upgradeMs) },
     detail: `${layout.old.data} becomes ${layout.new.data}, with the programs in ${layout.new.bin}`,
   };
 }

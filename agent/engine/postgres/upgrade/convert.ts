@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { writeDurably } from "../../../os/files.ts";
 import { readControlFile } from "../files/control-file.ts";
-import { giveToServer, killProcessesIn, runTool, type UpgradeHost } from "./host.ts";
+import { giveToServer, killProcessesIn, runTool, type UpgradeHost, type UpgradeFindings } from "./host.ts";
 import { catalogFile, type Layout, refuse, stagingDirectory, workDirectory } from "./layout.ts";
 import { LINKS_FILE, listFiles } from "./links.ts";
 import { convertedMarker, placeCluster, restoreArguments, saveArguments } from "./sides.ts";
@@ -25,7 +25,7 @@ function privateOptions(work: string): string[] {
 }
 
 /** Returns the new system identifier. The new cluster becomes the data directory only when it is complete. Spec: UPGRADE-3 */
-export async function convert(host: UpgradeHost, layout: Layout): Promise<{ label: string }> {
+export async function convert(host: UpgradeHost, layout: Layout): Promise<UpgradeFindings> {
   const { old, new: fresh, conversion } = layout;
   const [work, staging, control] = [workDirectory(layout), stagingDirectory(layout), readControlFile(old.data)];
   if (!conversion || existsSync(convertedMarker(layout))) throw refuse("this host is not prepared for pg_upgrade");
@@ -54,7 +54,7 @@ export async function convert(host: UpgradeHost, layout: Layout): Promise<{ labe
   await rm(join(staging, "pg_upgrade_output.d"), { recursive: true, force: true });
   await packCatalog(host, layout, { systemId: control.systemId, checkpoint: control.checkpoint.lsn });
   await placeCluster(host, layout);
-  return { label: converted.systemId };
+  return { upgrade: { systemId: converted.systemId } };
 }
 
 /** Packs every file that is no link. That must happen before the new server starts and changes them. Spec: UPGRADE-4 */

@@ -11,6 +11,7 @@ import { runProgram } from "../host/programs.ts";
 import type { PostgresOptions } from "../options.ts";
 import { refuse } from "./layout.ts";
 import { findPassword } from "../files/password-file.ts";
+import type { JobRun } from "#shared/domain/messages.ts";
 
 /** The coordinator ends a job that takes too long for its step. A schema with a million tables takes hours. */
 const PROGRAM_TIMEOUT_MS = 24 * 3_600_000;
@@ -121,3 +122,5 @@ export async function query(host: UpgradeHost, sql: string): Promise<string> {
     await runTool(host, [join(options.binDirectory, "psql"), "-XAtwc", sql], { environment: loginVariables(options) })
   ).trim();
 }
+
+export type UpgradeFindings = Partial<Pick<JobRun, "upgrade" | "detail">>;

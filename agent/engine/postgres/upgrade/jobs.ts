@@ -1,20 +1,17 @@
 /** Runs the jobs of a major upgrade on this host. `shared/domain/upgrade.ts` describes them. */
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { JobRun } from "#shared/domain/jobs.ts";
-import type { UpgradeOrder } from "#shared/domain/upgrade.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
 import { checkHost } from "./check.ts";
 import { convert } from "./convert.ts";
-import { loginVariables, query, runTool, type UpgradeHost } from "./host.ts";
+import { loginVariables, query, runTool, type UpgradeHost, type UpgradeFindings } from "./host.ts";
 import { type Layout, readLayout, refuse, type Side, workDirectory } from "./layout.ts";
 import { linkReplica } from "./links.ts";
 import { enter, leave, removeUnused } from "./sides.ts";
 import { handOverUnit } from "./units.ts";
+import type { UpgradeOrder } from "#shared/domain/messages.ts";
 
-type Findings = Partial<Pick<JobRun, "label" | "detail">>;
-
-export async function runUpgradeJob(host: UpgradeHost, order: UpgradeOrder): Promise<Findings> {
+export async function runUpgradeJob(host: UpgradeHost, order: UpgradeOrder): Promise<UpgradeFindings> {
   const { job, to } = order;
   if (job === "check" || job === "prepare") return checkHost(host, order);
   if (job === "discard" || job === "finish")
@@ -33,13 +30,15 @@ export async function runUpgradeJob(host: UpgradeHost, order: UpgradeOrder): Pro
     case "link":
       return linkReplica(host, layout).then(() => ({}));
     case "leave":
-      return (await leave(host, layout)) ? {} : { label: "unusable", detail: "the upgrade has changed its old files" };
+      return (await leave(host, layout))
+        ? {}
+        : { upgrade: { isUnusable: true }, detail: "the upgrade has changed its old files" };
     case "settle":
       return settle(host, layout);
   }
 }
 
-async function settle(host: UpgradeHost, layout: Layout): Promise<Findings> {
+async function settle(host: UpgradeHost, layout: Layout): Promise<UpgradeFindings> {
   const { server, options, isPrimary } = host;
   const [from, to] = options.dataDirectory === layout.new.data ? [layout.old, layout.new] : [layout.new, layout.old];
   await handOverUnit(from, to);

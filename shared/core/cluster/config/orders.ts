@@ -3,16 +3,9 @@
  * Builds the order in a poll's reply that tells the member's agent to try or to apply that document.
  */
 import type { ConfigChange, ConfigState } from "../../../domain/config-change.ts";
-import type { Poll } from "../../../domain/messages.ts";
+import type { Poll, ConfigDocument, ConfigOrder, ConfigOutcome, ConfigReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import {
-  type ConfigDocument,
-  type ConfigOrder,
-  type ConfigOutcome,
-  type ConfigReport,
-  isSameVersion,
-  NO_CONFIG,
-} from "../../../domain/server-config.ts";
+import { isSameVersion, NO_CONFIG } from "../../../domain/server-config.ts";
 import { emit, type StepContext } from "../state/context.ts";
 import { activePrimary } from "../members/datasources.ts";
 import { findRunningCopy } from "../members/copies.ts";
@@ -122,6 +115,7 @@ function orderToConverge(state: ClusterState, { host, server }: Poll): ConfigOrd
   const isPrimaryKnown = primary !== null && state.live.hosts[primary] !== undefined;
   if (held.number > getConfigState(state).issued && !isPrimaryKnown) return null;
   if (server?.isDamaged || findRunningCopy(state, host) || state.durable.phase.kind === "founding") return null;
+  if (state.live.hosts[host]?.otherCluster) return null;
   const prefix = `v${document.number}.${document.wallMs}.`;
   if (held.run?.id.startsWith(prefix) && !held.run.outcome) return { id: held.run.id, action: "apply", document };
   if (isSameVersion(held, document)) return null;

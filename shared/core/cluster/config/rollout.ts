@@ -14,7 +14,6 @@
 import type { ConfigChange, ConfigStep, MemberStep } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { joinWithAnd } from "../../../domain/problems/declare.ts";
-import type { ConfigOutcome } from "../../../domain/server-config.ts";
 import { beginOperation, nextOp, type StepContext } from "../state/context.ts";
 import { isReignChanging, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../members/datasources.ts";
 import { parseNonceCounter } from "../identity/duplicate-agents.ts";
@@ -42,6 +41,7 @@ import {
   stepDeadline,
   emitConfigEvent,
 } from "./steps.ts";
+import type { ConfigOutcome } from "../../../domain/messages.ts";
 
 type Restarting = Extract<ConfigStep, { kind: "restarting" }>;
 

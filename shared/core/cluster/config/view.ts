@@ -8,12 +8,13 @@ import { canHoldSecret } from "../../../domain/host-settings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { CONFIG_PROBLEMS } from "../../../domain/problems/config.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
-import { type ConfigContent, isSameVersion } from "../../../domain/server-config.ts";
+import { isSameVersion } from "../../../domain/server-config.ts";
 import { isReporting, activePrimary } from "../members/datasources.ts";
 import { getMemberEngine } from "../members/engines.ts";
 import type { ClusterState } from "../state/state.ts";
 import { getConfigState, getConfigReport } from "./orders.ts";
 import { canCancelConfig } from "./requests.ts";
+import type { ConfigContent } from "../../../domain/messages.ts";
 
 interface MemberConfig {
   name: MemberName;

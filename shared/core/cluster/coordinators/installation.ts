@@ -15,7 +15,7 @@ import type { HostName, MemberName } from "../../../domain/names.ts";
 import { isPairActive } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../state/context.ts";
 import type { TakeoverCause } from "../state/events.ts";
-import { type ClusterResponse, refused, setAtOnce, refuseOperationUnderWay } from "../state/responses.ts";
+import { type ClusterResponse, refused } from "../state/responses.ts";
 import {
   type ClusterEvent,
   type ClusterState,
@@ -24,7 +24,6 @@ import {
   type Installation,
 } from "../state/state.ts";
 import { isLeaseHolder, isRestoring, leaseReportedBy } from "../state/voucher.ts";
-import { setAndConfirm } from "../operations/confirmations.ts";
 
 /**
  * An installation number is a time in seconds, multiplied by this, plus a random value. So the later of two takeovers
@@ -61,42 +60,6 @@ export function checkLocation(ctx: StepContext, { place, random }: Extract<Clust
   else if (isMoved || (isRecreated && isDeciding(ctx)))
     beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
   if (installation.place !== place) setInstallation(ctx, { place });
-}
-
-/** An operator's `takeover`. With `force` the operator vouches that no other coordinator runs. Spec: ONE-4 */
-export function takeOver(
-  ctx: StepContext,
-  request: { random: number; force: boolean; logRequest: () => void },
-): ClusterResponse {
-  const { random, force, logRequest } = request;
-  const { standing, supersededBy } = ctx.durable.installation;
-  const isUnderWay = standing === "unconfirmed" && supersededBy === null;
-  if (isDeciding(ctx) && ctx.durable.operation !== null) return refuseOperationUnderWay(ctx);
-  if (isUnderWay && !force) {
-    return refused(
-      "needs-force",
-      `the coordinator of '${ctx.durable.dataservice}' waits for ${unconfirmedMembers(ctx).join(", ")}: give their agents its address, or \`set force true\` to vouch that no other coordinator runs`,
-    );
-  }
-  logRequest();
-  const begin = (): void => {
-    if (!isUnderWay) beginTakeover(ctx, { random, cause: "operator" });
-    if (force) beginToDecide(ctx, unconfirmedMembers(ctx));
-  };
-  if (force) return setAtOnce(ctx, "coordinator-takeover", begin);
-  return setAndConfirm(ctx, { kind: "coordinator-takeover", awaited: { kind: "takeover" } }, begin);
-}
-
-/**
- * Lets `restore` run while a takeover waits for the members' confirmation. That is safe, because the members that the
- * operator declares dead in `restore` cannot be opened by another coordinator. Spec: ONE-4
- */
-export function restoreDuringTakeover(ctx: StepContext, restore: () => ClusterResponse): ClusterResponse {
-  if (ctx.durable.installation.supersededBy !== null) return refuseNotDeciding(ctx);
-  const waived = unconfirmedMembers(ctx);
-  const result = restore();
-  if (result.kind === "accepted" && !isRestoring(ctx)) beginToDecide(ctx, waived);
-  return result;
 }
 
 export function beginTakeover(ctx: StepContext, by: { random: number; cause: TakeoverCause }): void {
@@ -160,7 +123,7 @@ export function confirmTakeover(ctx: StepContext): boolean {
  * force. The in-memory state is reset as after a restart, so that all waits begin again: another coordinator may have
  * extended the lease until this moment.
  */
-function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
+export function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
   inheritLease(ctx);
   const { generation, wallMs, random, at, originAt, nonceCounter, timelineSeen } = ctx.live;
   const fresh = newLiveState(generation, wallMs, random);

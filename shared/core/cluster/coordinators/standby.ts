@@ -4,9 +4,9 @@
  *
  *   deciding -> (the other has a higher number) -> standby -> (members get no answer) -> taking over -> deciding
  */
-import type { Poll } from "../../../domain/messages.ts";
+import type { Poll, Coordinators } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { type Coordinators, isPairActive, mirrorPair, type PairStatus } from "../../../domain/standby.ts";
+import { isPairActive, mirrorPair, type PairStatus } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../state/context.ts";
 import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../state/state.ts";
 import { lastVouchedFor } from "../state/voucher.ts";

@@ -9,10 +9,10 @@ import { isDifferenceAllowed } from "../../../domain/differences.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { DIFFERENCE_PROBLEMS } from "../../../domain/problems/differences.ts";
-import type { IndexCollation } from "../../../domain/server-profile.ts";
 import { knownProfile } from "../members/profiles.ts";
 import { lastPrimary } from "../members/sites.ts";
 import type { ClusterState } from "../state/state.ts";
+import type { IndexCollation } from "../../../domain/messages.ts";
 
 type Mismatch = IndexCollation & { built: string; isPrimaryAlike: boolean };
 

@@ -116,7 +116,7 @@ export function whyIneligible(
   if (server.report.state !== "running" || isStoppedByHost(state, name)) return "server-down";
   const isClosed = server.phase === "closed" || server.phase === "observing";
   if (!server.report.inRecovery || server.report.writable || !isClosed) return "server-writable";
-  if (server.isDamaged) return "damaged";
+  if (server.isDamaged || live.hosts[name]?.otherCluster) return "damaged";
   if (!server.position) return "no-position";
   const isForcedTarget = phase.isForced === true && phase.target === name;
   const problem = findLogProblem(state, name);

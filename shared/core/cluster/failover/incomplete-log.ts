@@ -47,8 +47,7 @@ export function whyLogIsIncomplete(
 
 function describeCause({ code, names }: ProblemReport): string | undefined {
   if (code === "log-stopped") return LOG_STOPPED;
-  // Every value of synchronous_commit except `off` waits for the primary's own disk. Older agents do not report the
-  // values, so `off` is assumed for them.
+  // Every value of synchronous_commit except `off` waits for the primary's own disk.
   const isFlushed = code.endsWith("-do-not-wait") && names?.includes("off") === false;
   return Object.hasOwn(UNFLUSHED, code) && !isFlushed ? UNFLUSHED[code] : undefined;
 }

@@ -109,8 +109,6 @@ function isStillBlocked(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
     case "commits-missing":
       // An election that has just ended would only end so again.
       return ctx.live.at === ctx.live.phaseAt || (findLossObstacle(ctx, phase) !== null && !isFetchDue(ctx, phase));
-    // Only earlier versions have stored this code. Today an exhausted budget only delays a failover.
-    case "failover-budget-spent":
     case "no-candidate":
     case "not-automatic":
       return false;
@@ -223,4 +221,19 @@ export function assertReignOver(ctx: StepContext, { epoch, deposed, proof }: Pha
   if (!isProofByTimeout(proof)) return proof;
   emit(ctx, { kind: "reign-ended", epoch, member: deposed, proof: "asserted", cause: "none" });
   return "asserted";
+}
+
+/**
+ * Starts an operation that opens the last primary again. Returns the operation's number, which stays the same although
+ * later attempts get higher ones.
+ */
+export function beginReopening(
+  ctx: StepContext,
+  phase: PhaseOf<"vacant">,
+  attempt: Parameters<typeof retryElection>[2],
+): number {
+  const op = nextOp(ctx);
+  beginOperation(ctx, op, attempt.kind, true);
+  retryElection(ctx, phase, attempt);
+  return op;
 }

@@ -5,12 +5,11 @@ import { whyIneligible, whyNotFinal } from "./candidates.ts";
 import { reachableForMs, isReporting } from "../members/datasources.ts";
 import { lastPollAt } from "../state/silence.ts";
 import { mustWaitForTail, beginSalvage, emitTailOutcome } from "./salvage.ts";
-import type { PhaseOf } from "../state/state.ts";
+import type { PhaseOf, SwitchPlan } from "../state/state.ts";
 import { evaluateHandover, recordSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
 import { type StepContext, emit, setPhase, setStep, restartPhaseTimer } from "../state/context.ts";
 import { beginReign } from "./winner.ts";
-import { beginConversion } from "../upgrade/conversion.ts";
-import { isConverting } from "../upgrade/state.ts";
+import { isConverting } from "../state/upgrade-holds.ts";
 
 /**
  * Elects the switch's target, waits for the rest of its log, or turns the election into one for the old primary.
@@ -25,12 +24,14 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
   if (isConverting(ctx)) return;
   recordSwitchEnd(ctx, plan, phase.epoch);
   const verdict = evaluateHandover(ctx, plan);
-  const isFinal = whyIneligible(ctx, phase, plan.target) === null && whyNotFinal(ctx, phase, plan.target) === null;
+  const isFinal = isTargetFinal(ctx, phase, plan);
   const waitedMs = ctx.live.at - ctx.live.phaseAt;
   if (mustWaitForTail(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
+    // The target of an upgrade's switch takes over only if the upgrade is given up.
+    if (plan.isUpgrade && ctx.durable.upgrade?.step.kind === "pausing") return;
     emitTailOutcome(ctx, phase, plan.target);
-    return beginConversion(ctx, plan) ? undefined : beginReign(ctx, phase, plan.target, true);
+    return beginReign(ctx, phase, plan.target, true);
   }
   // If the target's stream has ended before the end of the log, it fetches the rest from the old primary's disk.
   const mayFetch = verdict === "waiting" && isFinal;
@@ -49,6 +50,15 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
   emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: "stopping", code }, op);
   setStep(ctx, { ...plan, step: { kind: "undoing", code } });
   setPhase(ctx, { ...phase, cause: "switch-undone", salvage: { kind: "none" } });
+}
+
+function isTargetFinal(ctx: StepContext, phase: PhaseOf<"collecting">, { target }: SwitchPlan): boolean {
+  return whyIneligible(ctx, phase, target) === null && whyNotFinal(ctx, phase, target) === null;
+}
+
+/** Whether the switch's target has the stopped primary's whole log, and could take over now. */
+export function isHandoverReady(ctx: StepContext, phase: PhaseOf<"collecting">, plan: SwitchPlan): boolean {
+  return !mustWaitForTail(ctx, phase) && evaluateHandover(ctx, plan) === "complete" && isTargetFinal(ctx, phase, plan);
 }
 
 /**

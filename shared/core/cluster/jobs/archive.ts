@@ -3,9 +3,9 @@
  * memory. A gap in the archive is stored, so that a failover or a restart of the coordinator neither clears it nor
  * triggers a second backup for it. Spec: WINDOW-1, WINDOW-2
  */
-import type { ArchiveReport, ArchiveSummary, ArchiveWatch } from "../../../domain/archive.ts";
+import type { ArchiveSummary, ArchiveWatch } from "../../../domain/archive.ts";
 import { formatDuration } from "../../../domain/durations.ts";
-import type { Poll } from "../../../domain/messages.ts";
+import type { Poll, ArchiveReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../state/context.ts";
 import { isReporting, isStoppedByHost, activePrimary } from "../members/datasources.ts";

@@ -5,14 +5,14 @@
  *
  * After such a restart, failed checks are missing from the list of problems for two minutes. Spec: PROBLEM-5
  */
-import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
-import type { JobRun } from "../../../domain/jobs.ts";
+import { CHECK_TIMEOUT_MS, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
 import type { StepContext } from "../state/context.ts";
 import { isReporting, isReignChanging, activePrimary } from "../members/datasources.ts";
 import { isDeciding } from "../coordinators/installation.ts";
 import type { ClusterState } from "../state/state.ts";
 import type { JobHandler } from "./kind.ts";
+import type { CheckResult, JobRun } from "../../../domain/messages.ts";
 
 /** A check costs about a second of CPU time, as much as an idle agent uses in five minutes. */
 export const CHECK_EVERY_MS = 4 * 3_600_000;

@@ -2,8 +2,8 @@
  * The table of job kinds (checks, backups and verifications), and the functions through which a coordinator step
  * reaches them. Spec: JOB-1
  */
-import { JOB_KINDS, type JobEvent, type JobKind, type JobOrders } from "../../../domain/jobs.ts";
-import type { Poll } from "../../../domain/messages.ts";
+import type { JobEvent, JobKind } from "../../../domain/jobs.ts";
+import type { Poll, JobOrders } from "../../../domain/messages.ts";
 import { recordArchiveReport } from "./archive.ts";
 import type { StepContext } from "../state/context.ts";
 import { isDeciding, refuseNotDeciding } from "../coordinators/installation.ts";
@@ -14,30 +14,28 @@ import type { JobHandler } from "./kind.ts";
 import { createListedHandler, requestListedJob } from "./records.ts";
 import { VERIFICATIONS } from "./verifications.ts";
 import { requestProfiles } from "../members/profiles.ts";
-import { UPGRADE_JOBS } from "../upgrade/record.ts";
 
 const LISTED = { backup: BACKUPS, verify: VERIFICATIONS };
-const KINDS: Record<JobKind, JobHandler> = {
+const KINDS = Object.entries({
   check: CHECKS,
-  upgrade: UPGRADE_JOBS,
   backup: createListedHandler(BACKUPS),
   verify: createListedHandler(VERIFICATIONS),
-};
+}) as [JobKind, JobHandler][];
 
 export function recordJobReports(ctx: StepContext, poll: Poll): void {
-  for (const kind of JOB_KINDS) KINDS[kind].recordPoll(ctx, poll);
+  for (const [, handler] of KINDS) handler.recordPoll(ctx, poll);
   recordArchiveReport(ctx, poll);
 }
 
 export function advanceJobs(ctx: StepContext): void {
-  for (const kind of JOB_KINDS) KINDS[kind].advance?.(ctx);
+  for (const [, handler] of KINDS) handler.advance?.(ctx);
 }
 
 /** Builds the `jobs` field of the reply; undefined if no job is to run on this host. */
 export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | undefined {
   let jobs: JobOrders | undefined;
-  for (const kind of JOB_KINDS) {
-    const id = KINDS[kind].order(ctx, poll);
+  for (const [kind, handler] of KINDS) {
+    const id = handler.order(ctx, poll);
     if (id !== undefined) (jobs ??= {})[kind] = id;
   }
   return jobs && { jobs };

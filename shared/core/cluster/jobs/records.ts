@@ -8,11 +8,10 @@ import {
   JOB_NOUNS,
   type JobChanged,
   type JobRecord,
-  type JobRun,
   type ListedJobKind,
   type ListedJobRequest,
 } from "../../../domain/jobs.ts";
-import type { Poll } from "../../../domain/messages.ts";
+import type { Poll, JobRun } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, type StepContext } from "../state/context.ts";
 import { isReporting, isOnline, isStoppedByHost, activePrimary } from "../members/datasources.ts";

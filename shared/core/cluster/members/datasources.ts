@@ -22,7 +22,7 @@ import { lastPollAt, silentSince } from "../state/silence.ts";
 import { findOwnEpoch } from "../state/voucher.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "../state/state.ts";
 import { member, setHost, setMember, setState, type StepContext } from "../state/context.ts";
-import { isHeldByUpgrade } from "../upgrade/state.ts";
+import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
 
 /** Updates every member's state from the current reports. */
 export function observeDatasources(ctx: StepContext): void {

@@ -6,10 +6,11 @@
  * misses direct sessions that are fewer than theirs. Nothing is reported while a connector cannot say from which
  * addresses its sessions come, because it has `send_proxy` or its agent is too old. Spec: SWITCH-13
  */
-import { type ClientGroup, type DirectSessions, LASTING } from "../../../domain/direct-sessions.ts";
+import { type DirectSessions, LASTING } from "../../../domain/direct-sessions.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { activePrimary, isReporting } from "./datasources.ts";
 import type { ClusterState } from "../state/state.ts";
+import type { ClientGroup } from "../../../domain/messages.ts";
 
 /** A connector's report must be younger than a lasting session, or it may not count that session yet. */
 const MAX_REPORT_AGE_MS = LASTING.minAgeMs / 2;

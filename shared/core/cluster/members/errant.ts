@@ -2,8 +2,7 @@
  * What the coordinator knows about the errant transactions of a MariaDB or MySQL member. The member's agent finds and
  * repairs them.
  */
-import type { Errant } from "../../../domain/errant.ts";
-import type { Divergence, Poll } from "../../../domain/messages.ts";
+import type { Divergence, Poll, Errant } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { parseLsn } from "../../../domain/position.ts";
 import { hasDiverged, activePrimary } from "./datasources.ts";

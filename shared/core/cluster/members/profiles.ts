@@ -13,14 +13,9 @@ import {
   getProfileValue,
   sortWorstFirst,
 } from "../../../domain/differences.ts";
-import type { Poll } from "../../../domain/messages.ts";
+import type { Poll, ProfileOrder } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import {
-  type KnownProfile,
-  PROFILE_TIMEOUT_MS,
-  type ProfileOrder,
-  type Profiles,
-} from "../../../domain/server-profile.ts";
+import { type KnownProfile, PROFILE_TIMEOUT_MS, type Profiles } from "../../../domain/server-profile.ts";
 import type { StepContext } from "../state/context.ts";
 import { isReporting } from "./datasources.ts";
 import { lastPrimary } from "./sites.ts";
@@ -79,7 +74,6 @@ export function recordProfile(ctx: StepContext, poll: Poll): void {
   const changed = isChanged ? ctx.live.profiles.asked : before.changed;
   const known = { ...before, answered, failure, changed, basis, collations, ...(isNew && { digest, profile }) };
   const others = Object.entries(ctx.live.profiles.members).filter(([name]) => Object.hasOwn(ctx.durable.members, name));
-  // If the poll has no profile report, the agent was replaced by an older release, so the known profile is forgotten.
   setProfiles(ctx, { members: { ...Object.fromEntries(others), [host]: report ? known : UNKNOWN } });
 }
 

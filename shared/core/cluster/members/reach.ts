@@ -7,8 +7,7 @@
  * member's address counts as that member's. Spec: REACH-1, REACH-4
  */
 import type { MemberName } from "../../../domain/names.ts";
-import type { ProblemReport, ReachOrder } from "../../../domain/messages.ts";
-import type { ReachResult } from "../../../domain/reach.ts";
+import type { ProblemReport, ReachOrder, ReachResult } from "../../../domain/messages.ts";
 import { isReporting, streamsFrom } from "./datasources.ts";
 import { possibleAcknowledgers, expectedAcknowledgers } from "./placement.ts";
 import { lastPrimary } from "./sites.ts";

@@ -1,7 +1,7 @@
 /**
  * Decides whether a member may be rebuilt without an operator (`autoRebuild`), and when such a rebuild is cancelled.
  */
-import { type AutomaticRebuild, MAX_HELD_LOSSES, type RebuildBlocker } from "../../../domain/auto-rebuild.ts";
+import { MAX_HELD_LOSSES, type RebuildBlocker } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { hasDiverged, isReporting, activePrimary } from "../members/datasources.ts";
@@ -11,6 +11,7 @@ import { isReplayRebuildable, isPrimaryServing, lacksRemovedLog } from "../membe
 import type { ClusterState } from "../state/state.ts";
 import { findRunningCopy } from "../members/copies.ts";
 import { heldLosses, mayHoldOnlyCopy } from "./lost-writes.ts";
+import type { AutomaticRebuild } from "../../../domain/messages.ts";
 
 /** Whether the recovery under way is automatic, and is allowed to rebuild. */
 export function isAutoRebuilding({ durable: { operation, settings } }: ClusterState): boolean {
@@ -44,8 +45,7 @@ export function findRebuildBlocker(
 ): RebuildBlocker | null {
   const { members, identities } = state.durable;
   const host = state.live.hosts[name]?.poll.rebuild;
-  if (!host) return "old-agent";
-  if (host.method === "refuse") return "not-allowed";
+  if (!host || host.method === "refuse") return "not-allowed";
   // An empty data directory may only be a disk that is not mounted.
   if (!host.hasData) return "no-data";
   if (needed === "clone" && host.method !== "clone") return "needs-clone";

@@ -7,9 +7,9 @@
  *
  * Spec: SWITCH-10
  */
-import type { CommandResult } from "../../../domain/messages.ts";
+import type { CommandResult, TransactionOrder } from "../../../domain/messages.ts";
 import type { Settings } from "../../../domain/settings.ts";
-import { LONG_TRANSACTION_MS, type TransactionFate, type TransactionOrder } from "../../../domain/transactions.ts";
+import { LONG_TRANSACTION_MS, type TransactionFate } from "../../../domain/transactions.ts";
 import { emit, forgetCommand, setStep, type StepContext } from "../state/context.ts";
 import { isStoppedByHost } from "../members/datasources.ts";
 import type { PreparingStage, SwitchPlan, SwitchStep } from "../state/state.ts";

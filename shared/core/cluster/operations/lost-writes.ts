@@ -3,7 +3,6 @@
  * record of the member that had the writes until an operator acknowledges it, because that member may be ONLINE again
  * before anybody has noticed. Spec: LOSS-1, REBUILD-4
  */
-import { MAX_REBUILD_REPORT } from "../../../domain/auto-rebuild.ts";
 import { type Loss, NO_COMMIT, ONLY_GTIDS_RESET } from "../../../domain/loss.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -30,6 +29,7 @@ import { type ClusterResponse, refused, setAtOnce } from "../state/responses.ts"
 import type { ClusterState, MemberRecord } from "../state/state.ts";
 import { findConflict, recordConflict } from "./conflicts.ts";
 import { findOwnEpoch } from "../state/voucher.ts";
+import { MAX_REBUILD_REPORT } from "../../../domain/wire/limits.ts";
 
 /**
  * The part of a diverged member's log that the primary lacks; null if there is none or it cannot be measured. The

@@ -3,8 +3,8 @@
  * their sessions, and reports how many were moved or cut. A failover does not wait for them, and reports later.
  * Spec: KEEP-2, KEEP-4
  */
-import { type SessionMoves, sumCuts } from "../../../domain/kept-sessions.ts";
-import type { Route, SessionPreparation } from "../../../domain/messages.ts";
+import { sumCuts } from "../../../domain/kept-sessions.ts";
+import type { Route, SessionPreparation, SessionMoves } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../state/context.ts";

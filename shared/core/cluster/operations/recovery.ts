@@ -21,12 +21,18 @@
  */
 import { buildRepairCommands } from "../../../domain/problems/servers.ts";
 import { hasCode } from "../../../domain/task-codes.ts";
-import { type CommandResult, type LogPoint, type MemberServerReport, isInRecovery } from "../../../domain/messages.ts";
+import {
+  type CommandResult,
+  type LogPoint,
+  type MemberServerReport,
+  isInRecovery,
+  type InPlace,
+} from "../../../domain/messages.ts";
 import { toLogAmount, commonPoint, logBeyond, parseLsn, formatLsn, type Position } from "../../../domain/position.ts";
 import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { POSITION_REFUSED, START_REFUSED } from "../../../domain/engines.ts";
-import { type InPlace, isLackOfRoom } from "../../../domain/auto-rebuild.ts";
+import { isLackOfRoom } from "../../../domain/auto-rebuild.ts";
 import { NEEDS_CLONE, NEEDS_REWIND, NEEDS_ROOM, describeRebuildBlocker } from "../../../domain/problems/members.ts";
 import {
   hasDiverged,

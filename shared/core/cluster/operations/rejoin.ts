@@ -32,7 +32,7 @@ import {
   setPlan,
   setState,
 } from "../state/context.ts";
-import { isHeldByUpgrade } from "../upgrade/state.ts";
+import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
 
 /** The pause after an automatic recovery. It doubles with each attempt, up to `MAX_PAUSE_MS`. */
 const FIRST_PAUSE_MS = 10_000;

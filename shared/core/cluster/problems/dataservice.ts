@@ -19,7 +19,7 @@ import { isHanging } from "./server.ts";
 import { areCommitsLocal } from "../durability/default.ts";
 import { getAckWaitMs, isDegrading, isPaused, mayJoinSet } from "../durability/degrade.ts";
 import { matchesSyncSite } from "../members/placement.ts";
-import { PROCESS_NAMES } from "../../../domain/processes.ts";
+import { PROCESS_NAMES } from "../../../domain/wire/limits.ts";
 
 /**
  * Returns a problem if this coordinator is not the active one: it is a standby, is still taking over, or another has

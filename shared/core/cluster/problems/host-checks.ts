@@ -1,12 +1,13 @@
 /** Turns the results of the hosts' own checks into problems, and reports checks that are old or missing. */
 import { formatDurationInWholeUnits } from "../../../domain/durations.ts";
-import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
+import { CHECK_TIMEOUT_MS, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isReporting } from "../members/datasources.ts";
 import { computeCheckBasis, CHECK_EVERY_MS, isTooBusyForCheck } from "../jobs/checks.ts";
 import type { ClusterState } from "../state/state.ts";
 import { type Problem, joinWithAnd, buildProblem } from "../../../domain/problems/declare.ts";
 import { FAILOVER_RISKS, type StaleCheckFacts } from "../../../domain/problems/dataservice.ts";
+import type { CheckResult } from "../../../domain/messages.ts";
 
 export interface CheckedProblem extends Problem {
   /** The name of the line in `rex agent --check` that this problem comes from, if any. */

@@ -37,7 +37,7 @@ import { configProblems } from "../config/view.ts";
 import { watchedProblems } from "./watched.ts";
 import { isWatched } from "../members/watched.ts";
 import { hostBlockers } from "../watch/blockers.ts";
-import { isHeldByUpgrade } from "../upgrade/state.ts";
+import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
 
 /**
  * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.

@@ -3,7 +3,6 @@ import { hasTrait } from "../../../domain/problems/meanings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { WATCH_ONLY_REMEDY } from "../../../domain/problems/watch.ts";
-import type { OtherManager } from "../../../domain/watch.ts";
 import { isReporting } from "../members/datasources.ts";
 import type { ClusterState } from "../state/state.ts";
 import { asIfManaged, isWatched, writableMembers } from "../members/watched.ts";
@@ -11,6 +10,7 @@ import { adoptionBlockers, observedProblems, unseenManagers } from "../watch/blo
 import { unreachableProblem } from "./access.ts";
 import { serverProblems } from "./server.ts";
 import { behindProblem } from "./streams.ts";
+import type { OtherManager } from "../../../domain/messages.ts";
 
 export function watchedProblems(state: ClusterState): Problem[] {
   const asManaged = asIfManaged(state);

@@ -2,7 +2,6 @@
  * Decides which command each member gets. With every poll, the member's goal is derived again from the phase and from
  * its report. The command keeps its id until the member has answered, so that the member recognises a repetition.
  */
-import type { AutomaticRebuild, InPlace } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import {
   type Command,
@@ -13,12 +12,14 @@ import {
   type Poll,
   type Upstream,
   isInRecovery,
+  type AutomaticRebuild,
+  type InPlace,
+  type TransactionOrder,
 } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { computeMinPauseMs } from "../../../domain/pauses.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
 import { buildStreamName } from "../../../domain/host-replacement.ts";
-import type { TransactionOrder } from "../../../domain/transactions.ts";
 import { mustWaitForTail } from "../failover/salvage.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
 import {
@@ -58,7 +59,7 @@ import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identity } from "../state/context.ts";
 import { mayWin } from "../members/sites.ts";
 import { isAdopting } from "../operations/confirmations.ts";
-import { isHeldByUpgrade } from "../upgrade/state.ts";
+import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
 
 /** A command is sent again after this long, if no poll has reported its receipt. */
 const REPEAT_MS = 500;

@@ -25,7 +25,7 @@ import type { ClusterState, LiveHost, SwitchPlan } from "../state/state.ts";
 import { owesConfirmation } from "../operations/confirmations.ts";
 import { areSessionsLeaving, isSavingSessions, remainingMoveMs } from "../operations/moving-sessions.ts";
 import { mustWaitForProfile } from "../operations/alike-target.ts";
-import { isConverting } from "../upgrade/state.ts";
+import { isConverting } from "../state/upgrade-holds.ts";
 
 /**
  * If no poll has reported the receipt of a command for this long, it is not under way: it was lost, or its agent has
@@ -190,7 +190,7 @@ export function isAwaited(state: ClusterState, poll: Poll): boolean {
   if (hasCommandUnderWay(state, poll)) return false;
   const { phase, plan, upgrade } = state.durable;
   // So it does at the end of a job, and `pg_upgrade` needs the processor.
-  const job = upgrade?.jobs[poll.host];
+  const job = upgrade?.jobs[poll.host]?.id;
   if (job !== undefined && job !== poll.jobs?.upgrade?.id) return true;
   if (isConverting(state)) return false;
   // While promises run, no timeout ends the reign, so no agent's clock is needed to confirm the lease's expiry.

@@ -48,6 +48,7 @@ import { profileOrder } from "../members/profiles.ts";
 import { isOfferedTo } from "../watch/adoption.ts";
 import { asIfManaged, isWatched } from "../members/watched.ts";
 import { holdLeftMs } from "../upgrade/state.ts";
+import { orderAllJobs } from "../upgrade/record.ts";
 
 /**
  * Builds the reply. If it has a lease or a command, it may be sent only after a write to the storage. That write fails
@@ -145,7 +146,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(coordinators && { coordinators }),
     routes,
     ...(orders && { connector: orders }),
-    ...jobOrders(ctx, poll),
+    ...orderAllJobs(ctx, poll),
     ...(decides && configOrder(ctx, poll)),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
     ...reachOrdersFor(ctx, poll.host),

@@ -25,7 +25,7 @@ import { isReporting, isReignChanging, isStoppedByHost, activePrimary } from "..
 import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
 import { handleBeforeBootstrap } from "./bootstrap-commands.ts";
-import { isDeciding, refuseNotDeciding, restoreDuringTakeover, takeOver } from "../coordinators/installation.ts";
+import { isDeciding, refuseNotDeciding } from "../coordinators/installation.ts";
 import { describeLoss, describeMissingCommits } from "../../../domain/problems/missing-commits.ts";
 import { describeMissingAcknowledgers } from "../../../domain/problems/primary.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
@@ -65,6 +65,7 @@ import { adopt, planDurability } from "../watch/adoption.ts";
 import { isWatched } from "../members/watched.ts";
 import { cancelUpgrade, handleUpgradeRequest, refuseDuringUpgrade } from "../upgrade/requests.ts";
 import { yieldUpgrade } from "../upgrade/steps.ts";
+import { restoreDuringTakeover, takeOver } from "./takeover-command.ts";
 
 /** Who has given a command, for the event log, and whether it overrides guards (`set force true`). */
 export interface CommandOrigin {

@@ -12,12 +12,12 @@ import { isReporting, activePrimary, streamsFrom } from "../members/datasources.
 import { EXCLUSIONS } from "../failover/causes.ts";
 import { excludeMember } from "../failover/old-primary.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
-import { endExclusion, recoverOne, beginReopening } from "./recovery-commands.ts";
+import { endExclusion, recoverOne } from "./recovery-commands.ts";
 import { restartOne } from "./restart-commands.ts";
 import { acknowledgeLostWrites } from "../operations/lost-writes.ts";
 import { acceptUpgraded } from "./upgraded-command.ts";
 import type { DatasourceRequest, MemberRecord, OperationRecord, OperatorRequest, PhaseOf } from "../state/state.ts";
-import { assertReignOver } from "../failover/no-primary.ts";
+import { assertReignOver, beginReopening } from "../failover/no-primary.ts";
 import {
   type StepContext,
   emit,

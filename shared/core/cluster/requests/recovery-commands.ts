@@ -7,7 +7,7 @@ import { hasDuplicateAgent, refusedAsDuplicate, resolveDuplicate } from "../iden
 import { emitRecoveryBegun } from "../operations/recovery.ts";
 import { hasReplayFailed } from "../members/replication.ts";
 import type { MemberRecord, PhaseOf, RecoverPlan } from "../state/state.ts";
-import { assertReignOver, retryElection } from "../failover/no-primary.ts";
+import { assertReignOver, retryElection, beginReopening } from "../failover/no-primary.ts";
 import {
   type StepContext,
   emit,
@@ -227,19 +227,4 @@ function beginRecovery(
   };
   setPlan(ctx, plan);
   emitRecoveryBegun(ctx, plan);
-}
-
-/**
- * Starts an operation that opens the last primary again. Returns the operation's number, which stays the same although
- * later attempts get higher ones.
- */
-export function beginReopening(
-  ctx: StepContext,
-  phase: PhaseOf<"vacant">,
-  attempt: Parameters<typeof retryElection>[2],
-): number {
-  const op = nextOp(ctx);
-  beginOperation(ctx, op, attempt.kind, true);
-  retryElection(ctx, phase, attempt);
-  return op;
 }

@@ -10,7 +10,7 @@ import { listRefusedAgents } from "../identity/refused-polls.ts";
 import type { MemberRecord } from "../state/state.ts";
 import { type StepContext, emit, setState } from "../state/context.ts";
 import { adoptSystem } from "../identity/system.ts";
-import { beginReopening } from "./recovery-commands.ts";
+import { beginReopening } from "../failover/no-primary.ts";
 
 /**
  * Accepts the new cluster as the dataservice's, and opens it in a new epoch. The other members still have the old

@@ -4,15 +4,21 @@
  * displayed.
  */
 import type { UpgradeEvent } from "../../../domain/upgrade.ts";
-import type { CutCount } from "../../../domain/kept-sessions.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../../domain/datasource.ts";
-import type { Guarantee, LogPoint, ReleaseCause, UnloggedTables } from "../../../domain/messages.ts";
+import type {
+  Guarantee,
+  LogPoint,
+  ReleaseCause,
+  UnloggedTables,
+  CutCount,
+  LocalEvent,
+  Transactions,
+} from "../../../domain/messages.ts";
 import type { DirectSessions } from "../../../domain/direct-sessions.ts";
-import type { LocalEvent } from "../../../domain/local-events.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import type { LogAmount, Lsn } from "../../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../../domain/reign.ts";
-import type { TransactionFate, Transactions } from "../../../domain/transactions.ts";
+import type { TransactionFate } from "../../../domain/transactions.ts";
 import type { AwaitedConfirmation } from "../../../domain/commands.ts";
 import type { HostChanged } from "../../../domain/host-change.ts";
 import type { SettingChanged } from "../../../domain/settings-change.ts";
@@ -71,7 +77,6 @@ export type AbortCode =
   | "loss-exceeds-limit"
   /** With synchronous durability: the best candidate may lack commits that waited for no replica. */
   | "commits-missing"
-  | "failover-budget-spent"
   | "target-not-eligible"
   | "target-behind"
   | "upstream-writable"

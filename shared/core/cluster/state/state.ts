@@ -9,7 +9,6 @@
  * times, on which no right to write depends. The keys of `durable` and `lease` are stored, and must not be renamed.
  */
 import type { ArchiveWatch } from "../../../domain/archive.ts";
-import type { AutomaticRebuild, InPlace } from "../../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../../domain/clocks.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../../domain/datasource.ts";
 import type { Loss } from "../../../domain/loss.ts";
@@ -23,6 +22,9 @@ import type {
   Poll,
   Reply,
   SyncSet,
+  AutomaticRebuild,
+  InPlace,
+  UpgradeOrder,
 } from "../../../domain/messages.ts";
 import type { DataserviceName, HostName, MemberName, SiteName } from "../../../domain/names.ts";
 import type { ExtraPolls } from "../../../domain/pauses.ts";
@@ -288,8 +290,8 @@ export interface Upgrade {
   /** The dataservice stays on the old version, or returns to it. */
   isBack: boolean;
   failure: UpgradeFailure | "";
-  /** The id of the job that each host is to run. */
-  jobs: Record<MemberName, string>;
+  /** The job that each host is to run. */
+  jobs: Record<MemberName, { id: string; order: UpgradeOrder }>;
   /** The members whose hosts may have another version than the dataservice. */
   waiting: MemberName[];
   turn: UpgradeTurn | null;
@@ -745,6 +747,8 @@ export interface Witness {
 
 export interface LiveHost {
   poll: Poll;
+  /** The report about its server, if that has a major upgrade's other version. `poll` then has no position. */
+  otherCluster: MemberServerReport | null;
   handledAt: number;
   /**
    * The earliest time at which that poll can have been sent. It may have waited in a socket while the coordinator hung.
@@ -1063,6 +1067,7 @@ export interface RefusedAgent {
 export interface RequestRefusal {
   code:
     | "unknown-member"
+    | "agent-too-old"
     | "unsupported-protocol"
     | "stale-poll"
     | "second-agent"
@@ -1287,3 +1292,8 @@ export function newLiveState(generation: number, wallMs: number, random = 0): Li
  * How long the old primary's server may take to say whether it is writable. A paused server does not respond at all.
  */
 export const UPSTREAM_CHECK_TIMEOUT_MS = 200;
+
+type Untimed<Event> = Event extends unknown ? Omit<Event, "at" | "wallMs"> : never;
+
+/** An event without its time, which the shell adds. */
+export type ClusterRequest = Untimed<ClusterEvent>;

@@ -7,7 +7,6 @@
  * `switching` is the job `enter`, or `leave` on the way back. `joining` is an ordinary recovery, or a clone.
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { parseUpgradeOrder } from "../../../domain/upgrade.ts";
 import { beginOperation, member, nextOp, setMember, setPlan, setState, type StepContext } from "../state/context.ts";
 import { activePrimary, isReporting, isSilent, isStoppedByHost, streamsFrom } from "../members/datasources.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
@@ -89,7 +88,7 @@ function advanceTurn(ctx: StepContext, turn: UpgradeTurn): void {
     setUpgrade(ctx, { turn: { member: name, stage: "linking" } });
     return orderJob(ctx, name, "link");
   }
-  const whyClone = run.state === "failed" || run.label === "unusable" ? run.detail : undefined;
+  const whyClone = run.state === "failed" || run.upgrade?.isUnusable ? run.detail : undefined;
   setUpgrade(ctx, { turn: { member: name, stage: "joining", whyClone, attempts: 0, sinceWallMs: ctx.live.wallMs } });
 }
 
@@ -101,7 +100,8 @@ function advanceJoining(ctx: StepContext, turn: UpgradeTurn & { stage: "joining"
   // Its next turn repeats the jobs, which find their work done.
   if (isSilent(ctx, name)) return endTurn(ctx, name);
   if (!isReporting(ctx, name)) return;
-  const hasNoData = turn.whyClone !== undefined || ctx.live.hosts[name]?.poll.server?.isDamaged === true;
+  const { poll, otherCluster } = ctx.live.hosts[name] ?? {};
+  const hasNoData = turn.whyClone !== undefined || poll?.server?.isDamaged === true || Boolean(otherCluster);
   // Without a primary, a member with data is left to the ordinary rules, which may elect it.
   if (primary === null && isOpening(ctx)) return;
   if (primary === null && !hasNoData) return release(ctx, name, false);
@@ -166,7 +166,7 @@ function release(ctx: StepContext, name: MemberName, hasJoined: boolean): void {
 /** The primary's part needs its server. So it is repeated after a crash, and passes to a successor. */
 function takeSettlement(ctx: StepContext, name: MemberName): void {
   const [{ jobs, failures, retryWallMs }, primary] = [getUpgrade(ctx), activePrimary(ctx)];
-  if (primary !== null && primary !== name && parseUpgradeOrder(jobs[name] ?? "")?.primary === name) {
+  if (primary !== null && primary !== name && jobs[name]?.order.primary === name) {
     orderJob(ctx, primary, "settle");
     return orderJob(ctx, name, "settle");
   }

@@ -1,16 +1,12 @@
 /** Changes the stored upgrade: its step, its hosts' jobs, its transcript and its operation. */
-import type { JobRun } from "../../../domain/jobs.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import {
-  formatUpgradeOrder,
-  type UpgradeEvent,
-  type UpgradeFailure,
-  type UpgradeJob,
-} from "../../../domain/upgrade.ts";
+import type { UpgradeEvent, UpgradeFailure } from "../../../domain/upgrade.ts";
 import { emit, type StepContext } from "../state/context.ts";
 import { activePrimary } from "../members/datasources.ts";
-import type { JobHandler } from "../jobs/kind.ts";
 import type { ClusterState, Upgrade } from "../state/state.ts";
+import { jobOrders } from "../jobs/jobs.ts";
+import type { Poll, Reply, JobRun, UpgradeOrder } from "../../../domain/messages.ts";
+import { PROTOCOL_VERSION } from "../../../domain/version.ts";
 
 export function getUpgrade({ durable: { upgrade } }: ClusterState): Upgrade {
   if (!upgrade) throw new Error("no upgrade is stored");
@@ -49,23 +45,29 @@ export function endUpgradeOperation(ctx: StepContext, code: UpgradeFailure | "")
 }
 
 /** Orders a job, in place of the host's present one. */
-export function orderJob(ctx: StepContext, name: MemberName, job: UpgradeJob): void {
+export function orderJob(ctx: StepContext, name: MemberName, job: UpgradeOrder["job"]): void {
   const { to, jobs, primary } = getUpgrade(ctx);
-  // This change raises the version, so no later order gets the same id.
-  const id = formatUpgradeOrder({ job, to, primary: activePrimary(ctx) ?? primary }, ctx.durable.version);
-  setUpgrade(ctx, { jobs: { ...jobs, [name]: id } });
+  const order = { job, to, primary: activePrimary(ctx) ?? primary };
+  // This change raises the version, so no later order gets the same id. Agents of 0.7.0 read their order from it.
+  const id = [job, to, ctx.durable.version, order.primary].join(".");
+  setUpgrade(ctx, { jobs: { ...jobs, [name]: { id, order } } });
 }
 
 /** Returns the result of the host's job once it has ended, and withdraws the order. Its warnings are passed on. */
 export function takeResult(ctx: StepContext, name: MemberName): JobRun | null {
-  const [{ [name]: id, ...jobs }, run] = [getUpgrade(ctx).jobs, ctx.live.hosts[name]?.poll.jobs?.upgrade];
-  if (id === undefined || run?.id !== id || run.state === "running") return null;
+  const [{ [name]: job, ...jobs }, run] = [getUpgrade(ctx).jobs, ctx.live.hosts[name]?.poll.jobs?.upgrade];
+  if (!job || run?.id !== job.id || run.state === "running") return null;
   setUpgrade(ctx, { jobs });
   for (const detail of run.warnings ?? []) tell(ctx, "warning", name, { detail });
   return run.code === "interrupted" ? { ...run, detail: "its agent was restarted" } : run;
 }
 
-export const UPGRADE_JOBS: JobHandler = {
-  recordPoll: () => {},
-  order: ({ durable }, { host }) => durable.upgrade?.jobs[host],
-};
+/** Builds the reply's orders for jobs, with the upgrade's among them. */
+export function orderAllJobs(ctx: StepContext, poll: Poll): Pick<Reply, "jobs" | "upgrade"> | undefined {
+  const [others, job] = [jobOrders(ctx, poll), ctx.durable.upgrade?.jobs[poll.host]];
+  if (!job) return others;
+  return {
+    jobs: { ...others?.jobs, upgrade: job.id },
+    ...(poll.protocol === PROTOCOL_VERSION && { upgrade: job.order }),
+  };
+}

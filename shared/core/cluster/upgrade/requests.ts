@@ -14,11 +14,13 @@ import { bestTarget } from "../operations/switchover.ts";
 import { type ClusterResponse, refused, refuseNoPrimary } from "../state/responses.ts";
 import type { OperationRecord, OperatorRequest, Upgrade } from "../state/state.ts";
 import { getUpgrade, orderJob, setUpgrade, tell } from "./record.ts";
-import { canCancelUpgrade, isHeldByUpgrade } from "./state.ts";
+import { canCancelUpgrade } from "./state.ts";
 import { adoptSystem } from "../identity/system.ts";
 import { beginRemoval, goBack } from "./steps.ts";
 import { isProtected } from "../durability/sync-sets.ts";
 import { recordPossibleLoss } from "../operations/lost-writes.ts";
+import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
+import { PROTOCOL_VERSION } from "../../../domain/version.ts";
 
 type UpgradeRequest = Extract<OperatorRequest, { kind: `upgrade${string}` }>;
 
@@ -105,9 +107,11 @@ function beginUpgrade(
 }
 
 function findObstacle(ctx: StepContext, primary: string): ClusterResponse | null {
-  const { members, policy } = ctx.durable;
+  const { members, identities, policy } = ctx.durable;
   if (policy !== "automatic")
     return refused("wrong-state", "an upgrade goes back by itself if it fails: `set policy automatic` first");
+  const old = Object.keys(members).find((name) => (identities[name]?.protocol ?? Infinity) < PROTOCOL_VERSION);
+  if (old !== undefined) return refused("agent-too-old", `the agent of '${old}' is of the previous release`);
   const replicas = Object.keys(members).filter((name) => name !== primary);
   const absent = replicas.find(
     (name) => members[name]?.state !== "online" || !isReporting(ctx, name) || !streamsFrom(ctx, name, primary),

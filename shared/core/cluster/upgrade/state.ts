@@ -1,7 +1,6 @@
 /** What is stored about a major upgrade, and what follows from it for the rest of the coordinator. Spec: UPGRADE-2 */
-import type { Poll } from "../../../domain/messages.ts";
-import type { MemberName } from "../../../domain/names.ts";
 import type { ClusterState, Upgrade, UpgradeStep } from "../state/state.ts";
+import { isConverting } from "../state/upgrade-holds.ts";
 
 /** The pause may take twice its forecast and this much more, before the upgrade is undone. */
 const PAUSE_MARGIN_MS = 30_000;
@@ -10,44 +9,12 @@ export function pauseLimitMs({ forecastMs }: Upgrade): number {
   return 2 * forecastMs + PAUSE_MARGIN_MS;
 }
 
-const CONVERTING: ReadonlySet<UpgradeStep["kind"]> = new Set(["entering", "converting", "starting", "returning"]);
-
-/** Whether the old primary is stopped, and the upgrade decides who succeeds it. */
-export function isConverting({ durable: { upgrade } }: Pick<ClusterState, "durable">): boolean {
-  return upgrade !== undefined && CONVERTING.has(upgrade.step.kind);
-}
-
 /** How long connectors are to let clients wait, whatever their own timeout is. Null if they need not. */
-export function holdLeftMs({ durable: { upgrade, phase }, live }: ClusterState): number | null {
-  if (!upgrade || !(CONVERTING.has(upgrade.step.kind) || upgrade.step.kind === "opening")) return null;
+export function holdLeftMs({ durable, live }: ClusterState): number | null {
+  const { upgrade, phase } = durable;
+  if (!upgrade || !(isConverting({ durable }) || upgrade.step.kind === "opening")) return null;
   const waitedMs = phase.kind === "collecting" ? live.at - live.phaseAt : 0;
   return Math.max(0, Math.ceil(pauseLimitMs(upgrade) + PAUSE_MARGIN_MS - waitedMs));
-}
-
-/** Whether this member's host is between the versions. Nothing but the upgrade may then start, repair or judge it. */
-export function isHeldByUpgrade({ durable }: Pick<ClusterState, "durable">, name: MemberName): boolean {
-  const { upgrade, identities } = durable;
-  if (!upgrade) return identities[name]?.oldSystemId !== undefined;
-  return upgrade.waiting.includes(name) && !(upgrade.turn?.member === name && upgrade.turn.stage === "joining");
-}
-
-/**
- * Hides the log of a server that has the upgrade's other version. Positions of two clusters must never be compared, but
- * its agent must stay admitted to get its jobs. To the rest of the coordinator the member has no usable data.
- */
-export function hideOtherVersion({ upgrade, identities }: ClusterState["durable"], poll: Poll): Poll {
-  const identity = Object.hasOwn(identities, poll.host) ? identities[poll.host] : undefined;
-  const [{ server }, own] = [poll, identity?.systemId];
-  const others = [upgrade ? [upgrade.oldSystemId, upgrade.newSystemId] : [], identity?.oldSystemId ?? []].flat();
-  if (others.length === 0 || !server || !own) return poll;
-  const furthest = server.furthest?.systemId === own ? server.furthest : null;
-  const isOther = server.systemId !== own && server.systemId !== null && others.includes(server.systemId);
-  // The new system identifier is not known until the host has reported the end of its job.
-  const isUnannounced = server.systemId !== null && server.systemId !== own && upgrade?.waiting.includes(poll.host);
-  if (!isOther && !isUnannounced)
-    return furthest === server.furthest ? poll : { ...poll, server: { ...server, furthest } };
-  const unknown = { systemId: null, position: null, furthest: null, applied: null, shutdownLsn: null, tail: null };
-  return { ...poll, server: { ...server, ...unknown, isWhole: false, isDamaged: true } };
 }
 
 const WAITS: Record<UpgradeStep["kind"], (upgrade: Upgrade) => string> = {

@@ -9,7 +9,7 @@
  * is the primary's own copy given up to `pg_upgrade --link`. Any failure before the new server runs lets that switch end
  * as usual, with an old replica as the primary. Spec: UPGRADE-2, UPGRADE-3
  */
-import { isInRecovery, type Poll } from "../../../domain/messages.ts";
+import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
 import type { UpgradeFailure } from "../../../domain/upgrade.ts";
@@ -28,12 +28,15 @@ import {
   isUndoable,
   rollBack,
 } from "../operations/switchover.ts";
-import type { PhaseOf, Upgrade } from "../state/state.ts";
+import type { PhaseOf, Upgrade, SwitchPlan } from "../state/state.ts";
 import { advanceMembers } from "./members.ts";
 import { endUpgradeOperation, forgetUpgrade, getUpgrade, orderJob, setUpgrade, takeResult, tell } from "./record.ts";
-import { isConverting, pauseLimitMs } from "./state.ts";
+import { pauseLimitMs } from "./state.ts";
 import { adoptSystem } from "../identity/system.ts";
-import { beginReopening } from "../requests/recovery-commands.ts";
+import { isConverting } from "../state/upgrade-holds.ts";
+import { isHandoverReady } from "../failover/switch-election.ts";
+import { emitTailOutcome } from "../failover/salvage.ts";
+import { beginReopening } from "../failover/no-primary.ts";
 
 /** What a pause takes beside `pg_upgrade`: the stop, a restart of the agent, and the start. */
 const PAUSE_OVERHEAD_MS = 3_000;
@@ -59,7 +62,7 @@ function advanceStep(ctx: StepContext, upgrade: Upgrade): void {
     case "entering":
     case "converting":
     case "starting":
-      return advanceConversion(ctx, upgrade);
+      return phase.kind === "collecting" ? advanceConversion(ctx, upgrade, phase) : undefined;
     case "returning":
       return phase.kind === "collecting" ? electOldReplica(ctx, upgrade, phase) : undefined;
     case "undoing":
@@ -82,8 +85,8 @@ function advanceChecks(ctx: StepContext, { jobs, primary }: Upgrade, isAll: bool
   for (const name of Object.keys(jobs)) {
     const run = takeResult(ctx, name);
     if (run?.state === "done") tell(ctx, "checked", name, { detail: run.detail });
-    if (run?.state === "done" && name === primary)
-      setUpgrade(ctx, { forecastMs: Number(run.label) + PAUSE_OVERHEAD_MS || 0 });
+    const rehearsedMs = name === primary ? run?.upgrade?.rehearsedMs : undefined;
+    if (rehearsedMs !== undefined) setUpgrade(ctx, { forecastMs: rehearsedMs + PAUSE_OVERHEAD_MS });
     if (run?.state !== "failed" && !isSilent(ctx, name)) continue;
     tell(ctx, "failed", name, { detail: run?.detail ?? "its agent is silent" });
     return goBack(ctx, "upgrade-refused");
@@ -111,10 +114,11 @@ function beginPause(ctx: StepContext, { primary }: Upgrade): void {
   beginSwitchTo(ctx, { op, primary, target, isUpgrade: true });
 }
 
-/** The switch calls `beginConversion` when its target has every commit. So here it can only have been undone. */
 function advancePause(ctx: StepContext, { primary, pausedWallMs }: Upgrade): void {
-  const { plan } = ctx.durable;
+  const { plan, phase } = ctx.durable;
   if (plan?.kind === "switch" && plan.isUpgrade) {
+    if (phase.kind === "collecting" && phase.cause === "switch" && isHandoverReady(ctx, phase, plan))
+      return beginConversion(ctx, phase, plan);
     // Clients wait only from the switch's step `holding` on.
     if (plan.step.kind === "preparing" && ctx.live.wallMs - pausedWallMs >= 500)
       setUpgrade(ctx, { pausedWallMs: ctx.live.wallMs });
@@ -126,8 +130,27 @@ function advancePause(ctx: StepContext, { primary, pausedWallMs }: Upgrade): voi
   goBack(ctx, "upgrade-undone");
 }
 
-function advanceConversion(ctx: StepContext, upgrade: Upgrade): void {
+/** Only now is the primary's own copy given up. Spec: UPGRADE-2 */
+function beginConversion(ctx: StepContext, phase: PhaseOf<"collecting">, { primary, target }: SwitchPlan): void {
+  const { position, shutdownLsn } = ctx.live.hosts[primary]?.poll.server ?? {};
+  if (!position || !shutdownLsn) {
+    tell(ctx, "failed", primary, { detail: "its server is no longer stopped" });
+    return goBack(ctx, "upgrade-undone");
+  }
+  emitTailOutcome(ctx, phase, target);
+  const end = { ...position, lsn: shutdownLsn };
+  setUpgrade(ctx, { step: { kind: "entering" }, end, oldEpoch: ctx.durable.epoch, waiting: [primary] });
+  tell(ctx, "converting", primary, { detail: target });
+  orderJob(ctx, primary, "enter");
+}
+
+function advanceConversion(ctx: StepContext, upgrade: Upgrade, phase: PhaseOf<"collecting">): void {
   const { primary, step } = upgrade;
+  const server = ctx.live.hosts[primary]?.otherCluster;
+  if (step.kind === "starting" && server?.systemId === upgrade.newSystemId && !server.isDamaged) {
+    if (server.position && server.isWhole && isInRecovery(server.report)) return commit(ctx, upgrade, phase);
+    if (!step.isSeen) return setUpgrade(ctx, { step: { kind: "starting", isSeen: true } });
+  }
   const run = takeResult(ctx, primary);
   const started = findCommandResult(ctx, primary, { kind: "start", op: ctx.durable.op });
   const faults = [
@@ -148,31 +171,20 @@ function advanceConversion(ctx: StepContext, upgrade: Upgrade): void {
   if (run && step.kind === "entering") {
     setUpgrade(ctx, { step: { kind: "converting" } });
     orderJob(ctx, primary, "convert");
-  } else if (run) setUpgrade(ctx, { step: { kind: "starting", isSeen: false }, newSystemId: run.label });
+  } else if (run)
+    setUpgrade(ctx, { step: { kind: "starting", isSeen: false }, newSystemId: run.upgrade?.systemId ?? "" });
 }
 
-/**
- * The point of no return: stores the new system identifier, if this poll shows the upgraded server running. It is called
- * with the poll as it was sent, and `openUpgraded` must follow once that is recorded. Spec: UPGRADE-3
- */
-export function commitUpgrade(ctx: StepContext, { host, server }: Poll): boolean {
-  const { upgrade, phase, members } = ctx.durable;
-  if (upgrade?.step.kind !== "starting" || host !== upgrade.primary || phase.kind !== "collecting") return false;
-  if (server?.systemId !== upgrade.newSystemId || server.isDamaged) return false;
-  if (!upgrade.step.isSeen) setUpgrade(ctx, { step: { kind: "starting", isSeen: true } });
-  if (!server.position || !server.isWhole || !isInRecovery(server.report)) return false;
-  const waiting = Object.keys(members).filter((name) => name !== host);
+/** The point of no return: the upgraded server runs, and its cluster becomes the dataservice's. Spec: UPGRADE-3 */
+function commit(ctx: StepContext, { primary, newSystemId }: Upgrade, phase: PhaseOf<"collecting">): void {
+  const { members } = ctx.durable;
+  const waiting = Object.keys(members).filter((name) => name !== primary);
   setUpgrade(ctx, { step: { kind: "opening" }, waiting, isCommitted: true });
-  adoptSystem(ctx, server.position.systemId);
+  adoptSystem(ctx, newSystemId);
   // No old replica may serve the new cluster's readers.
   for (const name of waiting) if (members[name]?.state === "online") setState(ctx, name, "offline", { kind: "none" });
-  tell(ctx, "committed", host);
-  return true;
-}
-
-export function openUpgraded(ctx: StepContext): void {
-  const { phase } = ctx.durable;
-  if (phase.kind === "collecting") endPause(ctx, phase, getUpgrade(ctx).primary);
+  tell(ctx, "committed", primary);
+  endPause(ctx, phase, primary);
 }
 
 function endPause(ctx: StepContext, phase: PhaseOf<"collecting">, winner: MemberName): void {

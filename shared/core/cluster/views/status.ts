@@ -10,9 +10,9 @@ import {
   type State,
   type StatusWord,
 } from "../../../domain/datasource.ts";
-import { explainCut, type ExplainedCut, type FailoverForecast } from "../../../domain/cut-forecast.ts";
+import { explainCut, type ExplainedCut } from "../../../domain/cut-forecast.ts";
 import type { DirectSessions } from "../../../domain/direct-sessions.ts";
-import type { ConnectorReport, Endpoint, MemberServerReport } from "../../../domain/messages.ts";
+import type { ConnectorReport, Endpoint, MemberServerReport, FailoverForecast } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { positionNumber, type Position } from "../../../domain/position.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";

@@ -5,7 +5,7 @@
 import { createHash } from "node:crypto";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
+import { fetchOnce, runWithProgress } from "../../../../scripts/fetch/cache.mjs";
 import { ENVIRONMENT, hostImage } from "../hosts/image.ts";
 
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

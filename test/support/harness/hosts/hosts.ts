@@ -5,7 +5,7 @@
 import { execFileSync } from "node:child_process";
 import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { isInstalled } from "../fetch/cache.mjs";
+import { isInstalled } from "../../../../scripts/fetch/cache.mjs";
 import { makeDirectoryForDisks } from "./disk.ts";
 import { hostImage } from "./image.ts";
 import { ip, Machine, type Site } from "./machine.ts";

@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
+import { fetchOnce, runWithProgress } from "../../../../scripts/fetch/cache.mjs";
 
 const INSTALLED =
   "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables libatomic1";

@@ -1,7 +1,7 @@
 /** Debian's packages of Patroni and etcd for the test hosts, which cannot reach a mirror. */
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
+import { fetchOnce, runWithProgress } from "../../../../scripts/fetch/cache.mjs";
 import { ENVIRONMENT, hostImage } from "./image.ts";
 import type { Machine } from "./machine.ts";
 

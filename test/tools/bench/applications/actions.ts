@@ -1,8 +1,8 @@
 /** Switches the primary or kills its server, and reads from the events what that did to the sessions. */
-import type { CutCount } from "#shared/domain/kept-sessions.ts";
 import { DATASERVICE, type RealCluster } from "../../../support/harness/cluster.ts";
 import { untilSwitched } from "../../../support/harness/scenarios/switch.ts";
 import type { Action } from "./load.ts";
+import type { CutCount } from "#shared/domain/messages.ts";
 
 const RECOVERY_TIMEOUT_MS = 600_000;
 

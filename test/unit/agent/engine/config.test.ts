@@ -4,12 +4,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import type { EngineName } from "#shared/domain/position.ts";
-import { type ConfigContent, NO_CONFIG } from "#shared/domain/server-config.ts";
+import { NO_CONFIG } from "#shared/domain/server-config.ts";
 import { assertAllowed } from "../../../../agent/engine/config/refusals.ts";
 import { managedChanges, readManaged } from "../../../../agent/engine/postgres/config/files.ts";
 import { assertRulesAllowed, assertSocketStaysClosed } from "../../../../agent/engine/postgres/config/rules.ts";
 import { isSameValue } from "../../../../agent/engine/postgres/config/values.ts";
 import type { Refusal } from "../../../../agent/engine/refusal.ts";
+import type { ConfigContent } from "#shared/domain/messages.ts";
 
 function verdict(judge: () => void): string {
   try {

@@ -3,12 +3,12 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { parseSyncStandbyCount } from "#shared/domain/standby-names.ts";
-import { zAgentKeys } from "#shared/protocol/wire.ts";
 import { keysToPassOn } from "../../../../agent/member/inherited-config.ts";
 import { thisHost } from "../../../../agent/tools/setup/host.ts";
 import { inherit } from "../../../../agent/tools/setup/inherit.ts";
 import { replaceAddress } from "../../../../agent/tools/setup/new-address.ts";
 import { makeTempdir } from "../../../support/harness/tempdir.ts";
+import { zAgentKeys } from "#shared/domain/wire/host.ts";
 
 const HOST = thisHost("rex");
 

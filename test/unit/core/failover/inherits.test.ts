@@ -1,8 +1,7 @@
 /** Which failovers let connectors move sessions, and how the moved sessions are counted. Spec: KEEP-4 */
 import { describe, expect, test } from "vitest";
 import type { DurableState, PhaseOf } from "#shared/core/cluster/state/state.ts";
-import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
-import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type SessionMoves } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import {
   ask,

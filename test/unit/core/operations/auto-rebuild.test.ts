@@ -5,8 +5,8 @@ import { toStandbyCopy } from "#shared/core/cluster/coordinators/standby.ts";
 import { buildAutomaticRebuild } from "#shared/core/cluster/operations/auto-rebuild.ts";
 import { listProblems } from "#shared/core/cluster/problems/problems.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state/state.ts";
-import { MAX_HELD_LOSSES, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
-import { type Command, UNKNOWN_HEALTH, type Repair } from "#shared/domain/messages.ts";
+import { MAX_HELD_LOSSES } from "#shared/domain/auto-rebuild.ts";
+import { type Command, UNKNOWN_HEALTH, type Repair, type RebuildMethod } from "#shared/domain/messages.ts";
 import {
   ask,
   type Cluster,

@@ -2,9 +2,8 @@
 import { expect, test } from "vitest";
 import { activePrimary } from "#shared/core/cluster/members/datasources.ts";
 import { listProblems } from "#shared/core/cluster/problems/problems.ts";
-import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { ONLY_GTIDS_RESET } from "#shared/domain/loss.ts";
-import { type Command, type ProblemReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { type Command, type ProblemReport, UNKNOWN_HEALTH, type RebuildMethod } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, position, runningCluster, setDurable, STOPPED } from "../builders.ts";
 import { type Fault, further, killServer, live, liveUntil, restartCoordinator, say, serverOf } from "../living.ts";
 

@@ -1,9 +1,8 @@
 /** When a step of a recovery cannot work, the next one is taken or named. Spec: RECOVER-5 */
 import { expect, test } from "vitest";
 import { listProblems } from "#shared/core/cluster/problems/problems.ts";
-import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { POSITION_REFUSED } from "#shared/domain/engines.ts";
-import { type Command, UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
+import { type Command, UNKNOWN_HEALTH, type ProblemReport, type RebuildMethod } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, type PollPatch, position, runningCluster } from "../builders.ts";
 import { failing, live, liveUntil, say, serverOf } from "../living.ts";
 

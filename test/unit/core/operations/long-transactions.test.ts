@@ -2,10 +2,10 @@
 import { expect, test } from "vitest";
 import type { Command } from "#shared/domain/messages.ts";
 import { buildTransactionsReport, formatTransactionLines } from "#shared/domain/transactions.ts";
-import { zCommandResult } from "#shared/protocol/wire.ts";
 import { ask, epochOf, poll, ROUTER, runningCluster } from "../builders.ts";
 import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
 import { further, live, liveUntil, restartCoordinator, say, serverOf } from "../living.ts";
+import { zCommandResult } from "#shared/domain/wire/commands.ts";
 
 const JOB = { session: 41, user: "app", database: "shop", client: "migrate", ageMs: 7_500, isIdle: false };
 const EMPTY = { code: "", value: "", detail: "" };

@@ -1,8 +1,7 @@
 /** A switch with a connector that keeps sessions. */
 import { expect, test } from "vitest";
 import { computeNextPollMs } from "#shared/core/cluster/reply/poll-interval.ts";
-import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
-import type { Command } from "#shared/domain/messages.ts";
+import type { Command, SessionMoves } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { type Cluster, epochOf, poll, ROUTER } from "../builders.ts";
 import { endOf, givenTo, listen, reasonsOf, routeOf } from "../listening.ts";

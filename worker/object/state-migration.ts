@@ -1,6 +1,6 @@
 /**
- * Upgrades the state that an earlier version has stored. Fields are only ever added, so it is enough to give each new
- * field the value that describes how the earlier version behaved.
+ * Brings the state that any release up to 0.7.0 has stored to the format of 0.8.0. Those releases only added fields, so
+ * each gets the value that describes how the release behaved.
  */
 import {
   DEFAULT_SYNC_POLICY,
@@ -12,15 +12,23 @@ import {
   type Phase,
   type Plan,
   type Restoration,
+  type Upgrade,
 } from "#shared/core/cluster/state/state.ts";
 import { NO_FAILOVERS } from "#shared/domain/failover-times.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { SETTINGS } from "#shared/domain/settings.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { settingsAfter } from "#shared/core/cluster/requests/settings.ts";
+import { zUpgradeOrder } from "#shared/domain/wire/jobs.ts";
 
-/** The state as it is stored: reigns have rows of their own. */
-export type StoredState = Omit<DurableState, "reigns">;
+type StoredState = Omit<DurableState, "reigns">;
+
+export function completeState(sql: SqlStorage): void {
+  for (const [table, complete] of Object.entries({ state: upgradeState, lease: upgradeLease })) {
+    for (const { body } of sql.exec<{ body: string }>(`SELECT body FROM ${table} WHERE body IS NOT NULL`).toArray())
+      sql.exec(`UPDATE ${table} SET body = ?`, JSON.stringify(complete(JSON.parse(body) as never)));
+  }
+}
 
 /** Formats 1 and 2 stored `autoRejoin` outside of the settings. */
 export function upgradeState({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
@@ -44,10 +52,18 @@ export function upgradeState({ autoRejoin = false, ...stored }: StoredState & { 
     syncSets: stored.syncSets ?? [],
     restoration: upgradeRestoration(stored.restoration ?? null),
     installation: stored.installation ?? FIRST_INSTALLATION,
+    ...(stored.upgrade && { upgrade: { ...stored.upgrade, jobs: mapValues(stored.upgrade.jobs, upgradeJob) } }),
   };
 }
 
-export function upgradeLease(stored: LeaseRecord): LeaseRecord {
+/** Release 0.7.0 stored only the id of a major upgrade's job, which spells its order. */
+function upgradeJob(stored: Upgrade["jobs"][string] | string): Upgrade["jobs"][string] {
+  if (typeof stored !== "string") return stored;
+  const [job, to, , ...primary] = stored.split(".");
+  return { id: stored, order: zUpgradeOrder.parse({ job, to: Number(to), primary: primary.join(".") }) };
+}
+
+function upgradeLease(stored: LeaseRecord): LeaseRecord {
   return { ...NEW_IN_LEASE, ...stored };
 }
 
@@ -84,7 +100,12 @@ function upgradePhase(phase: Phase): Phase {
     case "collecting":
       return { ...NEW_IN_PHASE.collecting, ...phase };
     case "vacant":
-      return { ...NEW_IN_PHASE.vacant, ...phase };
+      // An exhausted budget only delays a failover now, so the next attempt may begin, as after `no-candidate`.
+      return {
+        ...NEW_IN_PHASE.vacant,
+        ...phase,
+        ...((phase.code as string) === "failover-budget-spent" && { code: "no-candidate" }),
+      };
     case "reigning":
       return { ...NEW_IN_PHASE.reigning, ...phase };
     case "founding":
@@ -105,7 +126,7 @@ function upgradePlan(plan: Plan | null): Plan | null {
 
 /**
  * Drops a command that cannot be upgraded, because an agent that cannot parse one command rejects the whole reply,
- * including its lease.
+ * including its lease. Spec: SWITCH-8
  */
 function upgradeCommands({ commands, plan }: StoredState): Record<string, Command> {
   return Object.fromEntries(
