@@ -23,9 +23,8 @@ export function createEventLog(session: Session, onStatus?: EventLog["onStatus"]
     nowMs: () => performance.now(),
     isTransient: (error) => {
       if (session.signal.aborted) return false;
-      // An older coordinator has no stream route, and responds with not-found. An error that is not a Failure comes
-      // from a stream that broke after it had started.
-      return !(error instanceof Failure) || error.parts.retryable || error.parts.code === "not-found";
+      // An error that is not a Failure comes from a stream that broke after it had started.
+      return !(error instanceof Failure) || error.parts.retryable;
     },
   };
 }

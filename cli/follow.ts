@@ -35,8 +35,7 @@ export async function followOperation(session: Session, accepted: OperationStatu
   throw failure("operation-failed", `${describeOperation(ended)} failed: ${sanitize(code)}`, operationRemedy(code, op));
 }
 
-/** An older coordinator sends only the kind, and no command. */
-function describeOperation({ op, kind, command = kind }: OperationStatus): string {
+function describeOperation({ op, command }: OperationStatus): string {
   return `operation ${op} (${command})`;
 }
 
@@ -60,7 +59,7 @@ async function waitForOperation(
   let quietSinceMs = performance.now();
   const growMs = (minMs: number): number =>
     computePauseMs(performance.now() - quietSinceMs, minMs, Math.min(MAX_INTERVAL_MS, deadlineMs - performance.now()));
-  const progress = startProgress(session, () => describeProgress(current));
+  using progress = startProgress(session, () => describeProgress(current));
   const showChanges = (): void => {
     // The deadline restarts whenever more data has been copied, so that the console waits for a copy of any size.
     if ((current.copy?.copiedBytes ?? 0) > copiedBytes) {
@@ -86,14 +85,10 @@ async function waitForOperation(
   };
   const isOver = (): boolean => current.state !== "running" || performance.now() >= deadlineMs;
   const intervalMs = (): number => Math.max(0, requestedMs + growMs(MIN_INTERVAL_MS) - performance.now());
-  try {
-    showChanges();
-    if (!isOver()) await poll(refresh, { until: isOver, intervalMs, signal: session.signal });
-    if (current.state === "running") throw stillRunningFailure(session, current);
-    return current;
-  } finally {
-    progress.stop();
-  }
+  showChanges();
+  if (!isOver()) await poll(refresh, { until: isOver, intervalMs, signal: session.signal });
+  if (current.state === "running") throw stillRunningFailure(session, current);
+  return current;
 }
 
 function printLines(session: Session, lines: string[]): void {

@@ -1,4 +1,5 @@
-/** Reads a file that an operator names, in any encoding that common editors and shells write. */
+/** Reads a file that an operator names. */
+import { isUtf8 } from "node:buffer";
 import { createReadStream } from "node:fs";
 
 /**
@@ -16,11 +17,7 @@ export async function readUpTo(path: string, maxBytes: number): Promise<Buffer |
   return Buffer.concat(chunks);
 }
 
-/**
- * Detects UTF-16, which PowerShell's `>` writes. Without a byte order mark, the zero byte of the first character
- * reveals it.
- */
-export function detectEncoding([first, second]: Buffer): "utf-8" | "utf-16le" | "utf-16be" {
-  if (first === 0xff || second === 0) return "utf-16le";
-  return first === 0xfe || first === 0 ? "utf-16be" : "utf-8";
+/** Returns null unless the bytes are UTF-8. A byte order mark is dropped. UTF-16 without one shows by its zero bytes. */
+export function decodeUtf8(bytes: Buffer): string | null {
+  return isUtf8(bytes) && !bytes.includes(0) ? new TextDecoder().decode(bytes) : null;
 }

@@ -55,7 +55,7 @@ export async function prepareJoinLines(call: CommandCall, session: Session): Pro
     );
   }
   return async (agent) => {
-    if (expiresInMs !== null) await setTokenExpiry(session, agent, { expiresInMs, isTyped: typed !== undefined });
+    if (expiresInMs !== null) await setTokenExpiry(session, agent, expiresInMs);
     return formatJoinLine({ coordinator, fingerprint, ...agent });
   };
 }
@@ -67,14 +67,11 @@ function parseExpiry(text: string): number | null {
   throw failure("usage", `--expires is '${text}'`, "give a time such as 30min, 12h or 7d, or never");
 }
 
-/**
- * Sets the token's expiry. An older coordinator does not support that, which is an error only if --expires was given.
- * Spec: TOKEN-8
- */
+/** Spec: TOKEN-8 */
 async function setTokenExpiry(
   session: Session,
   { dataservice, host, token }: Parameters<JoinLineBuilder>[0],
-  { expiresInMs, isTyped }: { expiresInMs: number; isTyped: boolean },
+  expiresInMs: number,
 ): Promise<void> {
   const id = token.split("_").at(-2);
   const request = {
@@ -86,9 +83,7 @@ async function setTokenExpiry(
     await requestJson(session.settings(), session.signal, request);
   } catch (error) {
     if (!(error instanceof Failure)) throw error;
-    const isOld = ["method-not-allowed", "not-found"].includes(error.parts.code);
-    if (isOld && !isTyped) return;
-    const detail = `token ${id} of ${host} was made, and got no expiry: ${isOld ? "the coordinator is of an earlier version" : error.message}`;
+    const detail = `token ${id} of ${host} was made, and got no expiry: ${error.message}`;
     throw new Failure({
       ...error.parts,
       detail,

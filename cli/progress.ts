@@ -8,13 +8,13 @@ export interface Progress {
   /** Erases the line to make room for other output. It reappears with the next update. */
   clear(): void;
   /** Erases the line and stops updating it. */
-  stop(): void;
+  [Symbol.dispose](): void;
 }
 
-/** Shows `label` with the elapsed seconds, starting after one second. The caller must stop it. */
+/** Shows `label` with the elapsed seconds, starting after one second. Call it with `using`. */
 export function startProgress(session: Session, label: string | (() => string)): Progress {
   const { screen } = session;
-  if (!screen.isNoteTerminal || session.json) return { clear: () => {}, stop: () => {} };
+  if (!screen.isNoteTerminal || session.json) return { clear: () => {}, [Symbol.dispose]: () => {} };
   const startedMs = performance.now();
   let isShown = false;
   const clear = () => {
@@ -28,7 +28,7 @@ export function startProgress(session: Session, label: string | (() => string)):
   }, UPDATE_INTERVAL_MS);
   return {
     clear,
-    stop: () => {
+    [Symbol.dispose]: () => {
       clearInterval(timer);
       clear();
     },
@@ -37,10 +37,6 @@ export function startProgress(session: Session, label: string | (() => string)):
 
 /** Shows progress until `work` has ended. */
 export async function withProgress<T>(session: Session, label: string, work: Promise<T>): Promise<T> {
-  const progress = startProgress(session, label);
-  try {
-    return await work;
-  } finally {
-    progress.stop();
-  }
+  using _ = startProgress(session, label);
+  return await work;
 }

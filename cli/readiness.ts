@@ -27,7 +27,7 @@ export async function fetchFreshReadiness(session: Session): Promise<Readiness> 
   const [client, service] = [getClient(session), requireService(session)];
   const startedMs = performance.now();
   let [hosts, waitedMs] = ["", 0];
-  const progress = startProgress(session, () => (hosts === "" ? "asking the coordinator" : `checking ${hosts}`));
+  using _ = startProgress(session, () => (hosts === "" ? "asking the coordinator" : `checking ${hosts}`));
   const attempt = async (): Promise<Readiness> => {
     waitedMs = performance.now() - startedMs;
     const readiness = await client.readiness(service);
@@ -38,13 +38,9 @@ export async function fetchFreshReadiness(session: Session): Promise<Readiness> 
     return readiness;
   };
   const until = (): boolean => hosts === "" || waitedMs > MAX_WAIT_MS;
-  try {
-    await client.requestChecks(service).catch(ignoreNotFound);
-    const readiness = await poll(attempt, { until, intervalMs: POLL_INTERVAL_MS, signal: session.signal });
-    return hosts === "" ? readiness : addTimeoutFinding(readiness, hosts);
-  } finally {
-    progress.stop();
-  }
+  await client.requestChecks(service).catch(ignoreNotFound);
+  const readiness = await poll(attempt, { until, intervalMs: POLL_INTERVAL_MS, signal: session.signal });
+  return hosts === "" ? readiness : addTimeoutFinding(readiness, hosts);
 }
 
 export function ignoreNotFound(error: unknown): undefined {

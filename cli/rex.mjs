@@ -17,6 +17,8 @@ const isCheckout = existsSync(sources);
 
 if (!isCheckout && !existsSync(bundle)) {
   printError(`${bundle} is missing.\nInstall Interrex again; from git, npm must be allowed to run its scripts.`);
+} else if (isCheckout && !existsSync(join(here, "..", "node_modules"))) {
+  printError(`The packages are not installed: run \`npm ci\` in ${dirname(here)}.`);
 } else {
   // The compile cache matters, because a short command spends most of its time compiling.
   const cache = findCacheDirectory();

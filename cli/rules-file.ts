@@ -1,9 +1,9 @@
-/** Reads lines for pg_hba.conf from a file, with any common encoding and line ending. */
+/** Reads lines for pg_hba.conf from a file, with any line ending. */
 import { type Failure, failure } from "./failure.ts";
-import { detectEncoding, readUpTo } from "./input-file.ts";
+import { decodeUtf8, readUpTo } from "./input-file.ts";
 import { MAX_CONFIG } from "#shared/domain/wire/limits.ts";
 
-/** This is enough for the largest allowed configuration, even in UTF-16. */
+/** This is enough for the largest allowed configuration, in any script. */
 const MAX_BYTES = 4 * MAX_CONFIG.json;
 
 /** `-` is standard input. Error messages never quote the file, because it can hold an LDAP password. */
@@ -15,8 +15,8 @@ export async function readRules(path: string): Promise<string[]> {
     throw invalid(`cannot be read (${error.code})`, "give a file with lines of pg_hba.conf");
   });
   if (bytes === null) throw invalid(`is larger than ${MAX_BYTES} bytes`, shorten);
-  const text = tryDecode(bytes);
-  if (text === null) throw invalid("is not text in UTF-8 or UTF-16", "save it as UTF-8");
+  const text = decodeUtf8(bytes);
+  if (text === null) throw invalid("is not text in UTF-8", "save it as UTF-8");
   const lines = text.trimEnd().split(/\r\n?|\n/);
   // Empty input may come from a failed command earlier in a pipeline, and must not remove every rule.
   if (lines.every((line) => /^\s*(?:#|$)/.test(line)))
@@ -25,12 +25,4 @@ export async function readRules(path: string): Promise<string[]> {
   const long = lines.findIndex((line) => line.length > MAX_CONFIG.hbaLine);
   if (long >= 0) throw invalid(`has more than ${MAX_CONFIG.hbaLine} characters in line ${long + 1}`, shorten);
   return lines.map((line) => line.trimEnd());
-}
-
-function tryDecode(bytes: Buffer): string | null {
-  try {
-    return new TextDecoder(detectEncoding(bytes), { fatal: true }).decode(bytes);
-  } catch {
-    return null;
-  }
 }

@@ -2,7 +2,7 @@
  * Resolves the coordinator's address and the caller's token. Flags take precedence over the environment, and that over
  * the configuration file.
  */
-import { existsSync, readFileSync, statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { parse } from "smol-toml";
@@ -14,6 +14,7 @@ import { formatBaseUrl } from "#shared/net/http-target.ts";
 import { parseEnvFile } from "./env-file.ts";
 import { failure } from "./failure.ts";
 import { parseDuration } from "#shared/domain/values.ts";
+import { readEditedFile } from "#shared/io/read-file.ts";
 
 /** The flags that every command takes. */
 export interface CommonFlags {
@@ -214,7 +215,7 @@ function permissionWarnings(path: string): string[] {
 
 function readText(path: string): string {
   try {
-    return readFileSync(path, "utf8");
+    return readEditedFile(path);
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     throw failure(

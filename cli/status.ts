@@ -6,6 +6,7 @@ import { PLAIN_LS, renderDatasource, renderLs } from "./render/ls.ts";
 import { getClient, requireService, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
 import { withProgress } from "./progress.ts";
+import { styleText } from "node:util";
 
 /** Fetches the current status, and remembers the members' names for completion. */
 export async function fetchStatus(session: Session): Promise<Status> {
@@ -76,9 +77,9 @@ export async function waitForStatus(
 
 type Word = DatasourceStatus["status"];
 
-const SGR: Record<Word, number> = { ok: 32, diminished: 33, warn: 33, critical: 31, shunned: 35 };
+const COLOURS = { ok: "green", diminished: "yellow", warn: "yellow", critical: "red", shunned: "magenta" } as const;
 
 /** Wraps `text` in the ANSI colour codes for the status `word`. */
 export function colour(word: Word, text: string): string {
-  return `\u001b[${SGR[word]}m${text}\u001b[0m`;
+  return styleText(COLOURS[word], text, { validateStream: false });
 }

@@ -13,6 +13,7 @@ import { checkBackupKeys } from "./backup-keys.ts";
 import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./keys.ts";
 import { effectiveSecrets, type ConfiguredSecrets, type RotatedSecrets, readRotated } from "./rotated-secrets.ts";
 import type { ProblemWithRemedy } from "../engine/requirements.ts";
+import { readEditedFile } from "#shared/io/read-file.ts";
 
 export type ServerConfig = z.infer<typeof zServer> & {
   user: string;
@@ -191,7 +192,7 @@ function resolvePath(base: string, path: string): string {
 
 /**
  * Rejects paths that expect shell expansion, or begin or end with a space: `~/data` would be in a directory named `~`.
- * If an earlier version has already created such a directory, the path is accepted.
+ * If such a directory exists, it may hold data, so the path is accepted.
  */
 function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zConfig>): void {
   const { server, connector, hooks } = config;
@@ -229,7 +230,7 @@ function checkThousandsSeparators(path: string, text: string): ProblemWithRemedy
 
 export function readText(path: string): string {
   try {
-    return readFileSync(path, "utf8");
+    return readEditedFile(path);
   } catch (error) {
     throw new ConfigError([`${path}: cannot be read (${(error as NodeJS.ErrnoException).code ?? "unreadable"})`]);
   }

@@ -3,7 +3,7 @@
  * schemas.
  */
 import { isIP } from "node:net";
-import { parse, TomlError } from "smol-toml";
+import { parse } from "smol-toml";
 import * as z from "zod";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -12,21 +12,18 @@ import { isProxySetting, PROXY_RULE } from "#shared/net/proxy.ts";
 import { CERTIFICATE_NAME_RULE, isCertificateName, MAX_CERTIFICATE_NAMES } from "#shared/protocol/certificates.ts";
 import { BACKUP_TOOLS, STREAM_TAG } from "#shared/domain/wire/limits.ts";
 import { zName } from "#shared/domain/wire/common.ts";
+import { migrate } from "../migrations.ts";
 
-/** Also accepts `5s`, `on` and `True` without the quotes that TOML requires. Throws a TomlError. */
-export function parseToml(file: string): Record<string, unknown> {
-  const text = file.replace(/^\uFEFF/, "");
-  try {
-    return parse(text);
-  } catch (error) {
-    if (!(error instanceof TomlError)) throw error;
-    const bare = /^([\w. \t]+=[ \t]*)([\d.]+ ?)?([a-z]+)(?=[ \t]*(?:#|\r?$))/gim;
-    return parse(
-      text.replaceAll(bare, (line, key: string, number: string | undefined, word: string) =>
-        (number ? isUnit(word) : parseBoolean(word) !== null) ? `${key}"${number ?? ""}${word}"` : line,
-      ),
-    );
-  }
+/** A value such as `5s` or `on`, which the manual allows without quotes. A string of several lines is matched to skip it. */
+const BARE_VALUE = /"""[^]*?"""|'''[^]*?'''|^([\w. \t]+=[ \t]*)([\d.]+ ?)?([a-z]+)(?=[ \t]*(?:#|\r?$))/gim;
+
+/** Throws a TomlError. */
+export function parseToml(text: string): Record<string, unknown> {
+  const quoted = text.replaceAll(BARE_VALUE, (line, key: string, number: string = "", word: string = "") => {
+    const isWord = word !== "true" && word !== "false" && parseBoolean(word) !== null;
+    return (number ? isUnit(word) : isWord) ? `${key}"${number}${word}"` : line;
+  });
+  return migrate("config", parse(quoted));
 }
 
 /** Also accepts a string that spells a value of this type. */
@@ -79,7 +76,7 @@ export const zServer = z.strictObject({
   engine: choice(...(Object.keys(ENGINES) as EngineName[]))
     .default("postgres")
     .describe("`postgres`, `mariadb` or `mysql`"),
-  experimental: zBoolean.optional().describe("has no effect: earlier versions needed it for MySQL"),
+
   data_directory: zText.describe("its data"),
   bin_directory: zText.describe("the directory of the server's program: `postgres`, `mariadbd` or `mysqld`"),
   socket_directory: zText.describe("the directory of its Unix socket, through which the agent connects"),

@@ -73,9 +73,9 @@ export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): ()
 
 /**
  * Does what the option `onread` does, which Node ignores for a TLS socket that wraps another. If a future Node version
- * has other fields, the socket is read as usual. Returns a function after which chunks go to the `data` listeners again.
+ * has other fields, the socket is read as usual, and a test fails. Returns a function after which chunks go to the `data` listeners again.
  */
-function reuseTlsBuffer(source: Socket, onChunk: (chunk: Buffer) => void): (() => void) | null {
+export function reuseTlsBuffer(source: Socket, onChunk: (chunk: Buffer) => void): (() => void) | null {
   const fields = source as unknown as Record<symbol, unknown> & {
     _handle?: { useUserBuffer?: (buffer: Buffer) => void };
   };

@@ -19,13 +19,6 @@ import { startProcess, type ChildProcess } from "../os/programs.ts";
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "guardian.cjs", import.meta.url));
 /** The guardian needs little memory. These limits keep V8 from accumulating garbage. */
 const SMALL_HEAP_FLAGS = ["--max-old-space-size=16", "--max-semi-space-size=1"];
-/**
- * The ExperimentalWarning appears only when running from the TypeScript sources. It is disabled only then, because Node
- * before 20.11 does not start with that flag.
- */
-const NODE_FLAGS = PROGRAM.endsWith(".ts")
-  ? [...SMALL_HEAP_FLAGS, "--disable-warning=ExperimentalWarning"]
-  : SMALL_HEAP_FLAGS;
 /** The delay before the next attempt when no guardian comes up. It doubles each time, up to `MAX_RETRY_MS`. */
 const FIRST_RETRY_MS = 50;
 const MAX_RETRY_MS = 5_000;
@@ -226,7 +219,7 @@ export class GuardianLink {
     const log = openLog(join(stateDirectory, "guardian.log"));
     try {
       const cache = getCompileCacheDirectory();
-      const args = [...NODE_FLAGS, PROGRAM, stateDirectory, dataDirectory, String(fenceMs)];
+      const args = [...SMALL_HEAP_FLAGS, PROGRAM, stateDirectory, dataDirectory, String(fenceMs)];
       const child = startProcess(
         { file: process.execPath, args, env: cache === undefined ? {} : { NODE_COMPILE_CACHE: cache } },
         { cwd: stateDirectory, detached: true, stdio: ["ignore", "pipe", log ?? "ignore"] },

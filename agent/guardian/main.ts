@@ -9,7 +9,7 @@ import { lockState } from "../os/lock.ts";
 import { Guardian } from "./guardian.ts";
 import { setHighestPriority } from "../os/priority.ts";
 import { GUARDIAN_VERSION, type AgentReport } from "./lines.ts";
-import { requestYield, takeOverFromOlderGuardian } from "./succession.ts";
+import { takeOverFromOlderGuardian } from "./succession.ts";
 
 /** If the host runs out of memory, the kernel should kill other processes first. */
 const OOM_SCORE = "-900";
@@ -20,10 +20,8 @@ const [stateDirectory = "", dataDirectory = "", fenceMs = ""] = process.argv.sli
 void run();
 
 async function run(): Promise<void> {
-  // Even if the lock is free, ask a running guardian to hand over. Older versions used another kind of lock, so one of
-  // them may still be running.
   const report = lockState(stateDirectory, "guardian")
-    ? ((await requestYield(stateDirectory)) ?? emptyReport())
+    ? emptyReport()
     : await takeOverFromOlderGuardian(stateDirectory);
   if (report === null) writeSync(STDOUT, "taken\n");
   else await startGuardian(report);

@@ -28,7 +28,7 @@ export async function takeOverFromOlderGuardian(stateDirectory: string): Promise
  * Asks the running guardian to exit and returns its last report. Returns null if there is none, it is not older, or it
  * does not close the connection in time.
  */
-export async function requestYield(stateDirectory: string): Promise<AgentReport | null> {
+async function requestYield(stateDirectory: string): Promise<AgentReport | null> {
   const socket = connectGuardian(stateDirectory);
   const reader = new GuardianMessageReader();
   let lastReport: AgentReport | null = null;

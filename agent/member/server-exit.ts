@@ -109,14 +109,10 @@ export function parseExitCause(log: string): Omit<ServerExit, "epoch"> {
 }
 
 async function readFrom(path: string, from: number): Promise<string> {
-  const file = await open(path, "r");
-  try {
-    const { size } = await file.stat();
-    // If the file has shrunk, it was rotated.
-    const position = Math.max(size < from ? 0 : from, size - MAX_LOG_BYTES);
-    const { buffer, bytesRead } = await file.read({ buffer: Buffer.alloc(MAX_LOG_BYTES), position });
-    return buffer.toString("latin1", 0, bytesRead);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  const { size } = await file.stat();
+  // If the file has shrunk, it was rotated.
+  const position = Math.max(size < from ? 0 : from, size - MAX_LOG_BYTES);
+  const { buffer, bytesRead } = await file.read({ buffer: Buffer.alloc(MAX_LOG_BYTES), position });
+  return buffer.toString("latin1", 0, bytesRead);
 }

@@ -1,7 +1,8 @@
 /** Sets the CPU priority of processes, and the order in which the kernel's OOM killer picks them. */
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { constants, setPriority } from "node:os";
 import { readOrEmpty } from "#shared/io/read-file.ts";
+import { readProcessStat } from "./processes.ts";
 
 const { PRIORITY_HIGHEST, PRIORITY_NORMAL } = constants.priority;
 /** This nice value ranks above a busy database, but below the kernel's own processes and the guardian. */
@@ -72,13 +73,7 @@ function writeOomScore(score: number): boolean {
 function raise(pid: number, priority: number): void {
   setPriority(pid, priority);
   // If the process is not the session's leader, the session is left alone, because it outlives the process.
-  if (readSessionId(pid) === pid) raiseSession(pid, priority);
-}
-
-function readSessionId(pid: number): number {
-  const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-  // The name in parentheses may itself contain spaces and parentheses.
-  return Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[3]);
+  if (readProcessStat(pid)?.session === pid) raiseSession(pid, priority);
 }
 
 function raiseSession(leader: number, priority: number): void {

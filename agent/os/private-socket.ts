@@ -2,9 +2,10 @@
  * Unix sockets in the state directory, which only the agent's account can enter. Abstract socket names are not used,
  * because every account on the host could then connect and extend the lease.
  */
-import { closeSync, openSync, rmSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { connect, type Server, type Socket } from "node:net";
 import { join } from "node:path";
+import { openFile } from "#shared/io/write-file.ts";
 
 /** Starts to connect. The socket reports the result as an event. */
 export function connectPrivateSocket(directory: string, name: string): Socket {
@@ -24,10 +25,6 @@ export function listenOnPrivateSocket(server: Server, directory: string, name: s
  * file descriptor.
  */
 function withShortPath<T>(directory: string, name: string, use: (path: string) => T): T {
-  const descriptor = openSync(directory, "r");
-  try {
-    return use(`/proc/self/fd/${descriptor}/${name}`);
-  } finally {
-    closeSync(descriptor);
-  }
+  using descriptor = openFile(directory, "r");
+  return use(`/proc/self/fd/${descriptor.fd}/${name}`);
 }

@@ -9,16 +9,19 @@ import { ENGINES } from "#shared/domain/engines.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { mayReach } from "./mounts.ts";
 
-/** The state letter in `/proc/PID/stat`: Z is a zombie, and T is stopped. */
-export type ProcessState = string;
+interface ProcessStat {
+  /** Z is a zombie, and T is stopped. */
+  state: string;
+  parent: number;
+  session: number;
+  /** In hundredths of a second since the boot. */
+  startTicks: number;
+}
 
-/**
- * Returns the state of a process, or null if it does not exist. Throws if it cannot be read, because that does not
- * prove that it has exited.
- */
-export function processState(pid: number): ProcessState | null {
+/** Returns null if the process does not exist. Throws if it cannot be read, because that does not prove an exit. */
+export function readProcessStat(pid: number): ProcessStat | null {
   try {
-    return parseProcessState(readFileSync(`/proc/${pid}/stat`, "latin1"));
+    return parseProcessStat(readFileSync(`/proc/${pid}/stat`, "latin1"));
   } catch (error) {
     if (isGone(error)) return null;
     throw error;
@@ -26,8 +29,18 @@ export function processState(pid: number): ProcessState | null {
 }
 
 /** The name in parentheses may itself contain spaces and parentheses. */
-export function parseProcessState(stat: string): ProcessState {
-  return stat.charAt(stat.lastIndexOf(")") + 2);
+export function parseProcessStat(stat: string): ProcessStat {
+  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+  return {
+    state: fields[0] ?? "",
+    parent: Number(fields[1]),
+    session: Number(fields[3]),
+    startTicks: Number(fields[19]),
+  };
+}
+
+export function processState(pid: number): string | null {
+  return readProcessStat(pid)?.state ?? null;
 }
 
 /**
@@ -41,13 +54,7 @@ export function isGone(error: unknown): boolean {
 
 /** Returns the parent's pid, or null if the process does not exist. Throws if it cannot be read. */
 export function readParentPid(pid: number): number | null {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-    return Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[1]);
-  } catch (error) {
-    if (isGone(error)) return null;
-    throw error;
-  }
+  return readProcessStat(pid)?.parent ?? null;
 }
 
 /** Returns the command line of a process, or an empty string if it does not exist. Throws if it cannot be read. */

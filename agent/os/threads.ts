@@ -1,7 +1,7 @@
 /** Inspects the threads of another process to see whether they compute or wait, and wakes one up. */
 import { readdirSync } from "node:fs";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { parseProcessState } from "./processes.ts";
+import { parseProcessStat } from "./processes.ts";
 import { pause } from "./wait.ts";
 
 const INTERVAL_MS = 500;
@@ -18,7 +18,7 @@ export async function isComputing(pid: number): Promise<boolean> {
   const changes = before.map(({ thread, ms }) => ({ thread, ms: runnableMs(thread) - ms }));
   if (!changes.some(({ ms }) => ms >= BUSY_MS)) return false;
   return !changes.some(
-    ({ thread, ms }) => ms === 0 && parseProcessState(readOrEmpty(`${thread}/stat`, "latin1")) === "D",
+    ({ thread, ms }) => ms === 0 && parseProcessStat(readOrEmpty(`${thread}/stat`, "latin1")).state === "D",
   );
 }
 

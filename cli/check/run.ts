@@ -66,7 +66,7 @@ export async function checkCoordinator(
   const session = { ...baseSession, signal: interrupt.signal };
   const name = buildCheckDataserviceName(Date.now(), randomBytes(2).toString("hex"));
   let currentStep = "asking the coordinator";
-  const progress = startProgress(session, () => currentStep);
+  using progress = startProgress(session, () => currentStep);
   const onStep = (step: string) => {
     currentStep = step;
     if (!session.json && !session.screen.isNoteTerminal) session.screen.note(`${step} ...\n`);
@@ -83,7 +83,7 @@ export async function checkCoordinator(
       },
     );
     const deleteError = await deleteDataservice(session, name);
-    progress.stop();
+    progress[Symbol.dispose]();
     const lines = evaluateCheck(result, settings);
     const report = {
       url: formatBaseUrl(getActiveRoute(session).url),
@@ -101,7 +101,6 @@ export async function checkCoordinator(
     if (deleteError) throw notDeletedFailure(name, deleteError);
     return Number(report.verdict === "failed");
   } finally {
-    progress.stop();
     for (const signal of SIGNALS) process.off(signal, abort);
   }
 }

@@ -74,16 +74,12 @@ async function waitForReplicas(session: Session, subcommand: string): Promise<vo
  * latest commits.
  */
 async function fetchCurrentPosition(session: Session, first: Status, primary: string): Promise<Position> {
-  if (requireDatasource(first, primary).observedAfterWallMs === undefined) {
-    const detail = "the coordinator is of an earlier version, which does not say how old a position is";
-    throw failure("not-carried", detail, "upgrade it first");
-  }
   const seen = await waitForStatus(session, {
     what: "the primary's position",
     isDone: (status) => {
       assertSameTerm(first, status);
       const { observedAfterWallMs, writable, position } = requireDatasource(status, primary);
-      return writable && position !== null && (observedAfterWallMs ?? 0) > (first.wallMs ?? Infinity);
+      return writable && position !== null && (observedAfterWallMs ?? 0) > first.wallMs;
     },
   });
   const position = seen && requireDatasource(seen, primary).position;

@@ -99,7 +99,7 @@ async function drain(session: Session, member: string, seconds: string | undefin
 async function showConnections(session: Session, member: string, isLong: boolean): Promise<void> {
   const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
   const datasource = requireDatasource(status, member);
-  const connectors = status.routers.flatMap(({ name, pid, targets = [] }) =>
+  const connectors = status.routers.flatMap(({ name, pid, targets }) =>
     targets.filter((target) => target.member === member).map(({ active }) => ({ name: `${name}[${pid}]`, active })),
   );
   const { active } = datasource.connections;

@@ -68,7 +68,7 @@ async function waitForJob(session: Session, kind: ListedJobKind, started: Backup
   const continues = `${name} continues without this console`;
   const howToSee = `\`rex backups\` shows it, and \`rex cancel ${kind}\` ends it`;
   let [job, lastSeenMs] = [started, performance.now()];
-  const progress = startProgress(session, () => sanitize(`${name} ${job.detail || formatJobSize(job)}`.trim()));
+  using _ = startProgress(session, () => sanitize(`${name} ${job.detail || formatJobSize(job)}`.trim()));
   const refresh = async (): Promise<void> => {
     const jobs = await getClient(session)[JOB_LISTS[kind]](requireService(session)).catch(emptyIfRetryable);
     const found = jobs.find(({ id }) => id === started.id);
@@ -84,8 +84,6 @@ async function waitForJob(session: Session, kind: ListedJobKind, started: Backup
     return job;
   } catch (error) {
     throw session.signal.aborted ? failure("interrupted", continues, howToSee) : error;
-  } finally {
-    progress.stop();
   }
 }
 

@@ -39,7 +39,7 @@ export const LS: CommandSpec = {
     session.screen.note(
       name === null
         ? renderStatusNotes(status, width)
-        : renderUnderWay(status, width) + renderProblems(shown.problems ?? [], width),
+        : renderUnderWay(status, width) + renderProblems(shown.problems, width),
     );
     session.screen.note(renderOldCoordinator(shown));
     session.screen.note(renderVersions(shown, session.screen.isNoteTerminal || call.options["long"] === true));
@@ -56,6 +56,6 @@ function parseMember({ operands }: CommandCall): string | null {
 function filterToMember(status: Status, name: string): Status {
   const datasources = [requireDatasource(status, name)];
   const { problems, ...rest } = status;
-  const own = problems?.filter(({ member }) => member === name || member === null);
+  const own = problems.filter(({ member }) => member === name || member === null);
   return { ...rest, datasources, ...(own && { problems: own }) };
 }

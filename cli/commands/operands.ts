@@ -1,8 +1,7 @@
 /** Parses operands and option values. Each function throws a Failure that shows what is expected. */
 import { distance } from "fastest-levenshtein";
 import { isValidName, NAME_RULE } from "#shared/domain/names.ts";
-import { TimeError } from "#shared/domain/time-zones.ts";
-import { parseTime, type TimeContext } from "#shared/domain/times.ts";
+import { parseTime, type TimeContext, TimeError } from "../times.ts";
 import { TIMING_NAMES, type TimingName } from "#shared/domain/timing.ts";
 import { describeExpectedValue, isUnit, VALUE_TYPES, type ValueOf, type ValueType } from "#shared/domain/values.ts";
 import { failure, usageFailure } from "../failure.ts";

@@ -164,7 +164,7 @@ async function runWithProgress<T>(
   const onHangUp = () => hangUp.abort();
   const signal = AbortSignal.any([session.signal, hangUp.signal]);
   let [label, step, loggedMs] = ["", "", 0];
-  const progress = startProgress(session, () => label);
+  using progress = startProgress(session, () => label);
   const note = (line: string) => {
     progress.clear();
     if (!session.json) session.screen.note(`${sanitize(line)}\n`);
@@ -190,7 +190,6 @@ async function runWithProgress<T>(
     throw error;
   } finally {
     process.off("SIGHUP", onHangUp);
-    progress.stop();
   }
 }
 

@@ -100,7 +100,7 @@ class Watcher {
   #onStreamedStatus(json: unknown): void {
     const status = zStatus.safeParse(json).data;
     // An older status was held back by a proxy. If instead the clock was set back, the next request shows that.
-    if (!status || (status.wallMs ?? 0) < (this.#last.wallMs ?? 0)) return;
+    if (!status || status.wallMs < (this.#last.wallMs ?? 0)) return;
     this.#show(buildFrame(this.#session, status));
     this.#quietSinceMs = performance.now();
     if (this.#dueMs > 0) this.#dueMs = this.#quietSinceMs + STREAMED_STATUS_TIMEOUT_MS;

@@ -90,7 +90,7 @@ async function create(session: Session, spec: WebhookSpec): Promise<void> {
   const created = await withProgress(session, "creating the webhook", request);
   if (session.json) return writeJson(session, created);
   // Only receivers of the standard template verify a signature, so the others need no secret.
-  if ((created.template ?? "standard") !== "standard") {
+  if (created.template !== "standard") {
     return session.screen.note(`Webhook ${created.id} created. See \`webhook deliveries ${created.id}\`.\n`);
   }
   session.screen.note(`Webhook ${created.id} created. Its secret is shown this once:\n`);

@@ -5,7 +5,7 @@ import { createHash } from "node:crypto";
 import * as z from "zod";
 import { zCopy, zSecrets } from "#shared/protocol/copies.ts";
 import { failure, type Failure } from "../failure.ts";
-import { detectEncoding, readUpTo } from "../input-file.ts";
+import { decodeUtf8, readUpTo } from "../input-file.ts";
 import { zAddress } from "#shared/domain/wire/common.ts";
 
 export const BACKUP_FORMAT = 1;
@@ -41,6 +41,7 @@ export async function readBackup(path: string): Promise<CoordinatorBackup> {
   if (bytes.length === 0) throw invalid("is empty");
   if (bytes[0] === 0x1f && bytes[1] === 0x8b)
     throw invalid("is compressed", "unpack it first: `zcat FILE | rex ... -`");
+  if (decodeUtf8(bytes) === null) throw invalid("is not text in UTF-8", "convert it: `iconv -f UTF-16 -t UTF-8 FILE`");
   const value = tryParseJson(bytes);
   if (typeof value?.interrexBackup !== "number") throw invalid("is not a coordinator backup, or is truncated");
   if (value.interrexBackup > BACKUP_FORMAT) throw invalid("is of a later version", "upgrade rex");
@@ -58,7 +59,7 @@ export async function isReplaceable(path: string): Promise<boolean> {
 
 function tryParseJson(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } | null {
   try {
-    return JSON.parse(new TextDecoder(detectEncoding(bytes)).decode(bytes)) as object | null;
+    return JSON.parse(decodeUtf8(bytes) ?? "") as object | null;
   } catch {
     return null;
   }

@@ -75,7 +75,7 @@ export async function move(session: Session, { name, backup, here, access, targe
       if (status.operation) return `a ${status.operation.kind} is under way`;
       return status.primary === null ? "it has no primary" : findStandbyBlocker(status);
     });
-    if (blocker !== null) await giveUp(blocker, "`rex ls` there shows more; agents need version 0.3.0");
+    if (blocker !== null) await giveUp(blocker, "`rex ls` there shows more");
     await newClient.command(name, { command: "coordinator-takeover" });
   }
   sides = await fetchSides(clients, name);

@@ -16,20 +16,16 @@ export async function waitFor(
 ): Promise<string | null> {
   const endMs = performance.now() + timeoutMs;
   let missing: string | null = null;
-  const progress = startProgress(session, () => missing ?? "asking");
-  try {
-    return await poll(async () => (missing = await describeMissing()), {
-      until: () => missing === null,
-      intervalMs: POLL_INTERVAL_MS,
-      endMs,
-    });
-  } finally {
-    progress.stop();
-  }
+  using _ = startProgress(session, () => missing ?? "asking");
+  return await poll(async () => (missing = await describeMissing()), {
+    until: () => missing === null,
+    intervalMs: POLL_INTERVAL_MS,
+    endMs,
+  });
 }
 
 /** Names the members that have not confirmed a takeover. Returns null if no takeover is in progress. */
-export function describeUnconfirmed({ coordinator, problems = [] }: Status): string | null {
+export function describeUnconfirmed({ coordinator, problems }: Status): string | null {
   if (coordinator.standing !== "taking-over") return null;
   const awaited = problems.find(({ code }) => code === "coordinator-taking-over")?.facts?.["awaited"];
   return Array.isArray(awaited) && awaited.length > 0 ? joinWithAnd(awaited) : "the members";

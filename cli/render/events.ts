@@ -11,7 +11,7 @@ export function renderEvent(event: EventLine): string {
 
 /**
  * Renders an event as a sentence: `2025-01-27 13:51:23.042 UTC db1 is FAILED: its server has stopped.` Falls back to
- * `key=value` for an older coordinator, which sends no sentence.
+ * `key=value` for a stored event of a kind that no longer exists.
  */
 export function renderSentence(event: EventLine): string {
   return event.text === undefined ? renderEvent(event) : `${formatLogTime(event.wallMs)}  ${sanitize(event.text)}`;

@@ -104,11 +104,7 @@ function renderFindings(findings: Readiness["findings"], width: number): string[
  */
 export function renderStatusNotes(status: Status, width: number): string {
   const { founding, durability, problems } = status;
-  // An older coordinator reports no problems, but does say what the bootstrap waits for.
-  const problemText =
-    problems === undefined && founding !== null
-      ? `Not founded yet: ${sanitize(founding.detail)}.\n`
-      : renderProblems(problems ?? [], width);
+  const problemText = renderProblems(problems, width);
   // Before the bootstrap there are no commits, so no guarantee is shown.
   const guarantee =
     founding !== null || isPlainAsync(durability) ? "" : `Durability: ${describeGuarantee(durability)}.\n`;

@@ -2,8 +2,8 @@
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 
 /**
- * The reasons that were added after the first release. They arrive in `cause`, while `reason` holds an older substitute
- * for older consoles.
+ * The reasons that were added after the first release. They arrive in `cause`, because the values of `reason`
+ * are fixed.
  */
 const NEWER_REASONS: Record<string, string> = {
   "not-replicating": "NOT REPLICATING",
@@ -12,7 +12,7 @@ const NEWER_REASONS: Record<string, string> = {
 
 /** Returns the text in parentheses after a state, or null if there is none. */
 export function reasonText(datasource: DatasourceStatus, dataservice: string): string | null {
-  const { reason, cause = "", member } = datasource;
+  const { reason, cause, member } = datasource;
   if (Object.hasOwn(NEWER_REASONS, cause)) return NEWER_REASONS[cause] ?? null;
   switch (reason.kind) {
     case "none":

@@ -18,7 +18,7 @@ export interface ReplicatorSummary extends Pick<DatasourceStatus, "member" | "la
 }
 
 export function summarizeReplicator(
-  { dataservice, problems = [] }: Status,
+  { dataservice, problems }: Status,
   datasource: DatasourceStatus,
 ): ReplicatorSummary {
   const { member, position, progress: applied, latencyMs } = datasource;

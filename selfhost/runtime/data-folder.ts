@@ -5,19 +5,9 @@
  * The folder also holds workerd's SQLite databases, in a format that workerd calls experimental. That is why operators
  * take a coordinator backup before an upgrade, and why releases are tested with the folders of older versions.
  */
-import {
-  closeSync,
-  constants,
-  fchmodSync,
-  fstatSync,
-  fsyncSync,
-  linkSync,
-  openSync,
-  renameSync,
-  rmSync,
-} from "node:fs";
+import { constants, fchmodSync, fstatSync, fsyncSync, linkSync, renameSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
-import { makeDirectory, syncDirectory, writeAtomically } from "#shared/io/write-file.ts";
+import { makeDirectory, syncDirectory, writeAtomically, openFile } from "#shared/io/write-file.ts";
 import { CannotStart } from "./config.ts";
 
 /**
@@ -51,13 +41,9 @@ export function makeFolder(path: string): void {
  */
 export function makeLock(path: string): void {
   try {
-    const file = openSync(path, constants.O_CREAT | constants.O_RDONLY, 0o600);
-    try {
-      // An earlier version created it readable by others. Only its owner can correct that.
-      if (fstatSync(file).uid === process.getuid?.()) fchmodSync(file, 0o600);
-    } finally {
-      closeSync(file);
-    }
+    using file = openFile(path, constants.O_CREAT | constants.O_RDONLY, 0o600);
+    // An earlier version created it readable by others. Only its owner can correct that.
+    if (fstatSync(file.fd).uid === process.getuid?.()) fchmodSync(file.fd, 0o600);
   } catch (error) {
     throw cannotWrite(path, error);
   }

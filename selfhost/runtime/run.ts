@@ -15,7 +15,7 @@
  */
 import { execFile, type ChildProcess } from "node:child_process";
 import { once, setMaxListeners } from "node:events";
-import { copyFileSync, existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, existsSync, mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -196,26 +196,23 @@ async function startWorkerd(
   { keeper, ...at }: ListenOptions,
   secrets: Secrets,
 ): Promise<WorkerdProcess> {
-  const scratch = mkdtempSync(join(tmpdir(), "rex-coordinator-"));
-  try {
-    copyFileSync(BUNDLE, join(scratch, "worker.js"));
-    const allowInsecureWebhooks = process.env[ALLOW_INSECURE_WEBHOOKS] === "true";
-    const objects = join(folder, "objects");
-    const options = { ...at, objects, place: computePlace(objects), allowInsecureWebhooks, keeperPort: keeper.port };
-    writeFileSync(join(scratch, "config.capnp"), capnpConfig(options));
-    return await serve(join(scratch, "config.capnp"), join(folder, "lock"), {
-      secrets: {
-        REX_ADMIN_TOKEN: secrets.adminToken,
-        COORDINATOR_OTHER_TOKEN: secrets.otherAdminToken ?? "",
-        COORDINATOR_KEEPER: keeper.key,
-        REX_SECRET: secrets.secret,
-        COORDINATOR_CA: readOrEmpty(join(folder, AUTHORITY_FILE)).trim(),
-      },
-      deadlineMs: START_TIMEOUT_MS,
-    });
-  } finally {
-    rmSync(scratch, { recursive: true, force: true });
-  }
+  using temporary = mkdtempDisposableSync(join(tmpdir(), "rex-coordinator-"));
+  const scratch = temporary.path;
+  copyFileSync(BUNDLE, join(scratch, "worker.js"));
+  const allowInsecureWebhooks = process.env[ALLOW_INSECURE_WEBHOOKS] === "true";
+  const objects = join(folder, "objects");
+  const options = { ...at, objects, place: computePlace(objects), allowInsecureWebhooks, keeperPort: keeper.port };
+  writeFileSync(join(scratch, "config.capnp"), capnpConfig(options));
+  return await serve(join(scratch, "config.capnp"), join(folder, "lock"), {
+    secrets: {
+      REX_ADMIN_TOKEN: secrets.adminToken,
+      COORDINATOR_OTHER_TOKEN: secrets.otherAdminToken ?? "",
+      COORDINATOR_KEEPER: keeper.key,
+      REX_SECRET: secrets.secret,
+      COORDINATOR_CA: readOrEmpty(join(folder, AUTHORITY_FILE)).trim(),
+    },
+    deadlineMs: START_TIMEOUT_MS,
+  });
 }
 
 async function waitForExit(child: ChildProcess, folder: string, stopRequested: Promise<void>): Promise<number> {

@@ -36,7 +36,6 @@ export interface BackupSummary {
   runningOn: string | null;
   /** Whether the last backup failed. Backups that an operator cancelled are ignored. */
   hasFailed: boolean;
-  /** Absent from a coordinator of version 0.3. */
   verification?: VerificationSummary | undefined;
   archive?: ArchiveSummary | undefined;
 }

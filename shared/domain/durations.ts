@@ -5,11 +5,6 @@ export function formatSeconds(ms: number): string {
   return `${Number((ms / 1_000).toFixed(ms % 50 === 0 ? 2 : 1))} s`;
 }
 
-/** `10 s`, `1.3 s`, `0.7 s` */
-export function formatSecondsToTenths(ms: number): string {
-  return `${Math.round(ms / 100) / 10} s`;
-}
-
 /** `10.000 s`, `3.042 s` */
 export function formatSecondsWithMillis(ms: number): string {
   return `${(ms / 1_000).toFixed(3)} s`;
@@ -21,12 +16,6 @@ export function formatDuration(ms: number): string {
   if (seconds < 90) return `${seconds} s`;
   const minutes = Math.round(seconds / 60);
   return minutes < 90 ? `${minutes} min` : `${(minutes / 60).toFixed(1)} h`;
-}
-
-/** `119 s`, `119 min`, `2 h` */
-export function formatDurationInWholeUnits(ms: number): string {
-  if (ms < 120_000) return `${Math.round(ms / 1_000)} s`;
-  return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`;
 }
 
 /** `7.2 s`, `3 min 5 s`, `2 h 10 min` */

@@ -31,7 +31,7 @@ export function findMisprint(line: string): Misprint | undefined {
  * applies, so that the caller shows the parser's message.
  */
 export function explainTomlError(text: string, lineNumber: number): string | undefined {
-  const line = text.replace(/^\uFEFF/, "").split("\n")[lineNumber - 1] ?? "";
+  const line = text.split("\n")[lineNumber - 1] ?? "";
   const [, key = "the line", value = ""] = /^\s*([\w.-]+)\s*=\s*(.*)/.exec(line) ?? [];
   const misprint = findMisprint(line.replace(/ #[^\r]*/, ""));
   if (misprint) return `${key} ${misprint.found}: ${misprint.remedy}`;

@@ -33,3 +33,8 @@ export function readJsonIfReadable(path: string): unknown {
     return null;
   }
 }
+
+/** Reads a file that people edit, without the byte order mark that some editors write. Throws the system's error. */
+export function readEditedFile(path: string): string {
+  return new TextDecoder().decode(readFileSync(path));
+}

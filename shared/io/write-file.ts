@@ -74,10 +74,12 @@ export function makeDirectory(path: string): void {
 
 /** Makes the entries of a directory survive a crash. */
 export function syncDirectory(path: string): void {
-  const directory = openSync(path, "r");
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
+  using directory = openFile(path, "r");
+  fsyncSync(directory.fd);
+}
+
+/** Opens a file for `using`. */
+export function openFile(...request: Parameters<typeof openSync>): { fd: number } & Disposable {
+  const fd = openSync(...request);
+  return { fd, [Symbol.dispose]: () => closeSync(fd) };
 }

@@ -5,12 +5,12 @@ import { request as httpsRequest } from "node:https";
 import { connect, isIP, type LookupFunction, type Socket } from "node:net";
 import { unescape } from "node:querystring";
 import { hostAndPort } from "../domain/names.ts";
-import { getUrlEndpoint, type EgressProxy } from "./proxy.ts";
+import { getUrlEndpoint } from "./proxy.ts";
 
 export interface Destination {
   host: string;
   port: number;
-  proxy?: EgressProxy | undefined;
+  proxy?: URL | undefined;
 }
 
 export interface DialOptions {
@@ -28,38 +28,9 @@ export class ProxyError extends Error {
   }
 }
 
-/** The head start of the preferred attempt, direct or through the proxy. */
-const STAGGER_MS = 250;
-
-/** Resolves to a connected socket. If all attempts fail, it rejects with the error of the preferred one. */
+/** Resolves to a connected socket. */
 export function dial(to: Destination, options: DialOptions): Promise<Socket> {
-  const { proxy } = to;
-  if (!proxy) return dialDirectly(to, options);
-  if (proxy.order === "only") return dialThroughProxy(proxy.url, to, options);
-  const direct: Attempt = (attemptOptions) => dialDirectly(to, attemptOptions);
-  const proxied: Attempt = (attemptOptions) => dialThroughProxy(proxy.url, to, attemptOptions);
-  return proxy.order === "first" ? raceAttempts(proxied, direct, options) : raceAttempts(direct, proxied, options);
-}
-
-type Attempt = (options: DialOptions) => Promise<Socket>;
-
-/** Tries `other` too when `preferred` fails or is slow. The first connection wins. */
-async function raceAttempts(preferred: Attempt, other: Attempt, options: DialOptions): Promise<Socket> {
-  const won = new AbortController();
-  const attemptOptions = { ...options, signal: AbortSignal.any([options.signal, won.signal]) };
-  const first = preferred(attemptOptions);
-  const second = new Promise((begin) => {
-    setTimeout(begin, STAGGER_MS).unref();
-    first.catch(begin);
-  }).then(() => {
-    attemptOptions.signal.throwIfAborted();
-    return other(attemptOptions);
-  });
-  const winner = await Promise.any([first, second]).catch(() => first);
-  won.abort();
-  for (const attempt of [first, second])
-    attempt.then((socket) => socket === winner || socket.destroy()).catch(() => {});
-  return winner;
+  return to.proxy ? dialThroughProxy(to.proxy, to, options) : dialDirectly(to, options);
 }
 
 async function dialDirectly({ host, port }: Destination, { signal, lookup }: DialOptions): Promise<Socket> {

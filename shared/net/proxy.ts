@@ -1,16 +1,6 @@
 /** Chooses the egress proxy for a coordinator: the configured one, or else the one that environment variables name. */
 import { BlockList, isIP } from "node:net";
 
-export interface EgressProxy {
-  url: URL;
-  /**
-   * When the proxy is tried, relative to a direct connection. A configured proxy is the `only` route. A proxy from the
-   * environment may be meant for other programs and must not cut an agent off, so a direct connection is tried too.
-   * That proxy comes `first` for https, and `second` for http, where it could read the tokens.
-   */
-  order: "only" | "first" | "second";
-}
-
 export type Environment = Record<string, string | undefined>;
 
 /** The configured value that switches the environment's proxy off. */
@@ -21,21 +11,16 @@ export function isProxySetting(text: string): boolean {
   return text === NONE || parseProxy(text) !== null;
 }
 
-/** Returns undefined for a direct connection. An environment variable that does not name an HTTP proxy is ignored. */
-export function chooseProxy(
-  target: URL,
-  configured: string | undefined,
-  environment: Environment,
-): EgressProxy | undefined {
-  if (configured !== undefined) {
-    const url = configured === NONE ? null : parseProxy(configured);
-    return url ? { url, order: "only" } : undefined;
-  }
+/**
+ * Returns undefined for a direct connection. An environment variable that does not name an HTTP proxy is ignored. Plain
+ * http uses only a configured proxy, because the proxy can read the tokens.
+ */
+export function chooseProxy(target: URL, configured: string | undefined, environment: Environment): URL | undefined {
+  if (configured !== undefined) return (configured !== NONE && parseProxy(configured)) || undefined;
   const variable = (name: string): string => environment[name] || environment[name.toUpperCase()] || "";
-  const isSecure = target.protocol === "https:";
-  const url = parseProxy(variable(isSecure ? "https_proxy" : "http_proxy"));
-  if (!url || isLoopback(target) || matchesNoProxy(target, variable("no_proxy"))) return undefined;
-  return { url, order: isSecure ? "first" : "second" };
+  if (target.protocol !== "https:" || isLoopback(target) || matchesNoProxy(target, variable("no_proxy")))
+    return undefined;
+  return parseProxy(variable("https_proxy")) ?? undefined;
 }
 
 /** Like curl, this reads `proxy:3128` as `http://proxy:3128`. */

@@ -141,9 +141,9 @@ export const zOperation = z.strictObject({
   op: z.int(),
   /**
    * The command that started the operation. `kind` is coarser, because it is limited to the values of the first
-   * release. An older coordinator omits `command`.
+   * release.
    */
-  command: z.string().optional(),
+  command: z.string(),
   /** Only while the data directory of a member is being copied. */
   copy: zCopy.optional(),
   kind: z.enum([
@@ -185,31 +185,25 @@ export const zProblemLine = z.strictObject({
   member: zName.nullable(),
   /** A stable code. */
   code: z.string() as z.ZodType<ReceivedCode>,
-  /** Missing from a coordinator before version 0.4. */
+  /** Missing from the findings that the console adds itself. */
   severity: z.enum(SEVERITIES).optional(),
   detail: z.string(),
   remedy: z.string(),
-  /**
-   * The console commands that the remedy names, and the values from which the texts were built. Both exist since
-   * version 0.3.
-   */
+  /** The console commands that the remedy names, and the values from which the texts were built. */
   commands: z.array(z.string()).optional(),
   facts: z
     .record(z.string(), z.union([z.string(), z.number(), z.boolean(), z.null(), z.array(z.string()).readonly()]))
     .optional(),
 });
 
-/**
- * The agent's version at its last poll. Absent if it has not polled since the coordinator started, or if the
- * coordinator is older.
- */
+/** The agent's version at its last poll. Absent if it has not polled since the coordinator started. */
 const zAgentVersion = z.string().optional();
 
 /** `GET /v1/dataservices/{s}`: what `ls` shows. */
 export const zStatus = z.strictObject({
   dataservice: zName,
-  /** The coordinator's clock when it answered. Missing from an older coordinator. */
-  wallMs: z.number().optional(),
+  /** The coordinator's clock when it answered. */
+  wallMs: z.number(),
   founded: z.boolean(),
   /**
    * What delays the bootstrap: the members that have not reported, or a blocker, as a stable code and as a sentence.
@@ -240,7 +234,7 @@ export const zStatus = z.strictObject({
   primary: zName.nullable(),
   /**
    * Present if clients cannot write, or if a report that would confirm that they can is overdue. It is the code that an
-   * incident would have as its cause. Missing from an older coordinator, and from one that another has superseded.
+   * incident would have as its cause. Missing from a coordinator that another has superseded.
    */
   writesInDoubt: z.string().optional(),
   coordinator: z.strictObject({
@@ -263,17 +257,13 @@ export const zStatus = z.strictObject({
     /** The address of the other coordinator of the pair. Present only with `standing`. */
     otherUrl: z.string().optional(),
     generation: z.int(),
-    /** Missing from an older coordinator. */
     version: z.string().optional(),
   }),
   /**
    * The lease that was granted last; null if there is none. `leftMs` is the time left by the coordinator's count, and
-   * null while the lease does not expire. An older coordinator omits this.
+   * null while the lease does not expire.
    */
-  lease: z
-    .strictObject({ member: zName, epoch: z.int(), ttlMs: z.number(), leftMs: z.number().nullable() })
-    .nullable()
-    .optional(),
+  lease: z.strictObject({ member: zName, epoch: z.int(), ttlMs: z.number(), leftMs: z.number().nullable() }).nullable(),
   /**
    * The replicas that must acknowledge a commit. `settled` means that this set is in force and no older one is left, so
    * a failover needs to consult only these replicas.
@@ -302,7 +292,7 @@ export const zStatus = z.strictObject({
       op: z.int(),
       kind: z.string(),
       step: z.string(),
-      /** Text for people that completes "It waits for". An older coordinator omits this and `canCancel`. */
+      /** Text for people that completes "It waits for". */
       waitsFor: z.string().optional(),
       canCancel: z.boolean().optional(),
       /** The open transactions that a switch waits for, as they were when the wait began. */
@@ -316,11 +306,8 @@ export const zStatus = z.strictObject({
       role: zRole,
       state: zState,
       reason: zStateReason,
-      /**
-       * The exact code of the reason. `reason` is coarser, because it is limited to the values of the first release. An
-       * older coordinator omits `cause`.
-       */
-      cause: z.string().optional(),
+      /** The exact code of the reason. `reason` is coarser, because it is limited to the values of the first release. */
+      cause: z.string(),
       status: z.enum(["ok", "diminished", "warn", "critical", "shunned"]),
       /**
        * Set if this coordinator gets no polls from this member, and cannot tell whether it has failed. `state` is then
@@ -333,11 +320,8 @@ export const zStatus = z.strictObject({
       /** How much of the log is applied, as a display number; null if unknown. */
       progress: z.number().nullable(),
       latencyMs: z.number().nullable(),
-      /**
-       * The agent observed the reported values after this time, on the coordinator's clock. An older coordinator omits
-       * this.
-       */
-      observedAfterWallMs: z.number().nullable().optional(),
+      /** The agent observed the reported values after this time, on the coordinator's clock. */
+      observedAfterWallMs: z.number().nullable(),
       writable: z.boolean(),
       endpoint: zEndpoint.nullable(),
       manager: z.strictObject({ state: z.enum(["online", "stopped"]), version: zAgentVersion }),
@@ -378,12 +362,9 @@ export const zStatus = z.strictObject({
       state: z.enum(["online", "offline", "on-hold"]),
       created: z.int(),
       active: z.int(),
-      /** The sessions by the member that serves them. Missing from an older coordinator. */
-      targets: z.array(z.strictObject({ member: zName, created: z.int(), active: z.int() })).optional(),
-      /**
-       * Whether the connector has `keep_sessions`. This and `wouldCut` are absent while its host is silent, and for
-       * agents before 0.4.0.
-       */
+      /** The sessions by the member that serves them. */
+      targets: z.array(z.strictObject({ member: zName, created: z.int(), active: z.int() })),
+      /** Whether the connector has `keep_sessions`. This and `wouldCut` are absent while its host is silent. */
       keepsSessions: z.boolean().optional(),
       /**
        * The open sessions that a switch would cut, as far as the connector knows without querying them. A switch may
@@ -414,8 +395,8 @@ export const zStatus = z.strictObject({
         .optional(),
     }),
   ),
-  /** The problems and their remedies, the most urgent first. Missing from an older coordinator. */
-  problems: z.array(zProblemLine).optional(),
+  /** The problems and their remedies, the most urgent first. */
+  problems: z.array(zProblemLine),
   /** Only with `?accepts=true`: the common commands that would succeed now without force, in the console's syntax. */
   accepts: z.array(z.string()).optional(),
   /**
@@ -537,9 +518,7 @@ export const zEvent = z.strictObject({
   topic: z.string().optional(),
   isInternal: z.boolean().optional(),
 });
-/**
- * The `cursor` that gives the next page of a list; null on the last one. Missing from an older coordinator.
- */
+/** The `cursor` that gives the next page of a list; null on the last one. */
 const zNext = z.int().nullable().optional();
 
 export const zEvents = z.strictObject({ events: z.array(zEvent), last: z.int(), next: zNext });
@@ -628,10 +607,9 @@ export const zWebhook = z.strictObject({
   /** Null for all kinds. */
   events: z.array(z.string()).nullable(),
   createdWallMs: z.number(),
-  /** This field and the next are missing from an older coordinator. */
-  template: zWebhookTemplate.optional(),
+  template: zWebhookTemplate,
   /** When the receiver responded that it wants no more messages; null while the webhook is enabled. */
-  disabledWallMs: z.number().nullable().optional(),
+  disabledWallMs: z.number().nullable(),
 });
 export const zWebhooks = z.strictObject({ webhooks: z.array(zWebhook) });
 /** The response to creating a webhook. Its secret is shown only here. */

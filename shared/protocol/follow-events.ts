@@ -64,7 +64,7 @@ export async function* followEvents(log: EventLog, after: number): AsyncGenerato
       continue;
     }
     // After a restart of the coordinator, the first page that arrives leads back to the stream. If streams keep failing
-    // although pages arrive, a proxy or an older coordinator has none, and they are tried rarely.
+    // although pages arrive, a proxy does not pass them, and they are tried rarely.
     failedStreams += 1;
     for (let pagesLeft = Math.min(failedStreams ** 2, MAX_PAGES); pagesLeft > 0;) {
       await log.pause(computePauseMs(log.nowMs() - quietSinceMs, MIN_PAUSE_MS, MAX_PAUSE_MS));

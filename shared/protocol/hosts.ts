@@ -67,16 +67,13 @@ export const zHostView = z.object({
   host: zName,
   /** Whether the host has a database server, and not only a connector. */
   isMember: z.boolean(),
-  /** Whether this member is never made the primary. Absent for a router, and from an earlier coordinator. */
+  /** Whether this member is never made the primary. Absent for a router. */
   isNeverPrimary: z.boolean().optional(),
   /** The coordinator's wall clock. */
   wallMs: z.number(),
   durability: z.enum(["async", "sync"]),
-  /**
-   * The key with which the agents authenticate each other, the same as in each reply to a poll. Absent from an older
-   * coordinator.
-   */
-  peerKey: z.string().optional(),
+  /** The key with which the agents authenticate each other, the same as in each reply to a poll. */
+  peerKey: z.string(),
   /**
    * The primary, or before the bootstrap the member that is to be the first one. Absent while there is none. In
    * `members` an old primary may still have the role `primary`.

@@ -8,7 +8,7 @@ export interface OperationText {
   sessions: string[];
 }
 
-/** Says what the operation waits for. An older coordinator sends no `waitsFor`, so only the step is shown then. */
+/** Says what the operation waits for. If that is not known, it names the step. */
 export function describeOperation(operation: NonNullable<Status["operation"]>): OperationText {
   const { op, kind, step, waitsFor, copy, transactions } = operation;
   const doing = waitsFor === undefined ? `is at the step '${step}'` : `waits for ${waitsFor}`;

@@ -5,7 +5,7 @@
 import { parseLsn } from "../domain/position.ts";
 import type { Sample, Status } from "./api.ts";
 
-export function buildSample({ wallMs = 0, primary, datasources }: Status): Sample {
+export function buildSample({ wallMs, primary, datasources }: Status): Sample {
   const position = datasources.find(({ member }) => member === primary)?.position;
   const replicas = datasources.filter(({ role }) => role === "replica");
   return {

@@ -11,14 +11,13 @@
 #include "common.pml"
 
 /* The bounds of a search. db2 may be outside the electorate, or join later. db1 may run an earlier version. */
-byte epochs = 3, hasOutsider = 0, hasNewcomer = 0, hasOldAgent = 0, hasOldImage = 0;
+byte epochs = 3, hasOutsider = 0, hasNewcomer = 0, hasOldImage = 0;
 byte seekResumption, seekFailoverAfterIt, seekReplacedElection;
 
 bool asksAllMembers = true; /* ALONE-11: Every member must promise, also one that is not on the electorate. */
 bool keepsAskingAll = true; /* ALONE-11: In a local epoch the lease is extended only with the promises of them all. */
 bool bindsAgainstRelease = true; /* ALONE-11: A promise for a local epoch also binds after the proof `released`. */
 bool bindsUntilRecorded = true; /* ALONE-11: It becomes an ordinary one only if the coordinator has recorded that epoch. */
-bool ignoresOldAgents = true; /* ALONE-11: The promise of an agent that does not know these rules does not count. */
 bool electsOnlyKnown = true; /* ALONE-11: A new member is elected only once the last primary has heard of it. */
 bool refusesAfterElection = true; /* ALONE-9: A member that has seen a later epoch of the coordinator promises nothing. */
 bool comparesLogs = true; /* ALONE-12: The primary's log must cover the log of every other member. */
@@ -49,23 +48,6 @@ bit isEnded, isByTimeout, isLocal;
 byte promoteTo = NOBODY, promoteEpoch, promoteLeft;
 bit promoteAfterTimeout;
 
-#define IS_OLD(m) (hasOldAgent && m == 1)
-
-inline openServer(m, e, ticks) {
-  printf("db%d opens in epoch %d\n", m, e);
-  EACH_MEMBER { GUARANTEE(!db[i].open, "G1: two servers accept writes\n") }
-  db[m].open = e; db[m].attempted = e; db[m].epochSeen = MAX(db[m].epochSeen, e); db[m].lease = ticks
-}
-
-/* Spec: PROOF-2. Code: finishFence. */
-inline stopServer(m) {
-  printf("db%d has stopped its server, and releases epoch %d\n", m, db[m].open);
-  db[m].released = db[m].open; db[m].open = 0; db[m].lease = 0
-}
-
-/* ---- The other members ---- */
-
-/* db0 asks for its running epoch, or else for the next. Spec: ALONE-4, ALONE-9. Code: findPromiseRefusal. */
 #define ASKED (db[0].open -> db[0].open : db[0].attempted + 1)
 #define MAY_PROMISE (HAS(known, me) && ASKED <= epochs && \
   (!refusesAfterElection || (!db[me].attempted && db[me].epochSeen <= continues)))
@@ -74,10 +56,10 @@ inline stopServer(m) {
 inline givePromise(isRunning) {
   printf("db%d promises for epoch %d\n", me, ASKED);
   db[me].promise = WAIT; db[me].promiseEpoch = ASKED;
-  db[me].isLocalPromise = ASKED > continues && !IS_OLD(me);
+  db[me].isLocalPromise = ASKED > continues;
   db[me].witnessed = db[me].isLocalPromise * ASKED;
-  IF(db[0].open || !IS_OLD(me) || !ignoresOldAgents, heard[me] = HELD; heardEpoch[me] = ASKED);
-  isCovered[me] = !comparesLogs || IS_OLD(me) || (isRunning -> db[0].hasCommit || !db[me].hasCommit : !needsWholeLog)
+  heard[me] = HELD; heardEpoch[me] = ASKED;
+  isCovered[me] = !comparesLogs || (isRunning -> db[0].hasCommit || !db[me].hasCommit : !needsWholeLog)
 }
 
 /* Spec: ALONE-4, ALONE-11, ALONE-15. Code: isBoundByPromise. */

@@ -3,7 +3,7 @@
  *
  * The coordinator sends the text with each event, so that an older console can show a newer kind.
  */
-import { formatSecondsToTenths } from "#shared/domain/durations.ts";
+import { formatSeconds } from "#shared/domain/durations.ts";
 import { formatUnloggedTables, type LocalEvent } from "#shared/domain/messages.ts";
 import { formatCutCount } from "#shared/domain/kept-sessions.ts";
 import { formatDirectSessions } from "#shared/domain/direct-sessions.ts";
@@ -83,8 +83,7 @@ export function describeLocalEvent(member: string, event: LocalEvent): string {
     case "commits-released":
       return `commits on ${member} stopped waiting for ${joinWithAnd(event.without)}`;
     case "outage": {
-      const length =
-        event.forMs === null ? "" : ` for ${event.isAtMost ? "up to " : ""}${formatSecondsToTenths(event.forMs)}`;
+      const length = event.forMs === null ? "" : ` for ${event.isAtMost ? "up to " : ""}${formatSeconds(event.forMs)}`;
       return `clients had been unable to write on ${member}${length}; ${OUTAGE_TEXTS[event.cause]}`;
     }
   }
@@ -208,12 +207,12 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   ],
   "failover-held-back": [
     "primary",
-    (e) => `Primaries have failed too often: the failover is delayed by ${formatSecondsToTenths(e.forMs)}.`,
+    (e) => `Primaries have failed too often: the failover is delayed by ${formatSeconds(e.forMs)}.`,
   ],
   "members-awaited": [
     "primary",
     (e) =>
-      `The failover waits up to ${formatSecondsToTenths(e.forMs)} for ${joinWithAnd(e.members)}, which may have newer writes.`,
+      `The failover waits up to ${formatSeconds(e.forMs)} for ${joinWithAnd(e.members)}, which may have newer writes.`,
   ],
   "failover-completed": [
     "primary",
@@ -388,7 +387,7 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   "acknowledgements-missed": [
     "durability",
     (e) =>
-      `Commits on ${e.member} have waited ${formatSecondsToTenths(e.forMs)} for ${joinWithAnd(e.members)}, and no longer do.`,
+      `Commits on ${e.member} have waited ${formatSeconds(e.forMs)} for ${joinWithAnd(e.members)}, and no longer do.`,
   ],
   "sync-degraded": [
     "durability",
@@ -397,8 +396,7 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   ],
   "condition-restored": [
     "durability",
-    (e) =>
-      `The agent of ${e.member} corrected its server after ${formatSecondsToTenths(e.gapMs)} at most: ${e.detail}.`,
+    (e) => `The agent of ${e.member} corrected its server after ${formatSeconds(e.gapMs)} at most: ${e.detail}.`,
   ],
   "durability-broken": ["durability", (e) => `Commits on ${e.member} do not wait as promised: ${e.detail}.`],
   "durability-regained": ["durability", (e) => `Commits on ${e.member} wait for replicas again.`],
@@ -409,7 +407,7 @@ export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K
   "durability-unobserved": [
     "durability",
     (e) =>
-      `${e.deposed} did not answer its agent for ${formatSecondsToTenths(e.forMs)}, so it is unknown whether its commits waited.`,
+      `${e.deposed} did not answer its agent for ${formatSeconds(e.forMs)}, so it is unknown whether its commits waited.`,
   ],
   "durability-changing": [
     "durability",

@@ -39,7 +39,7 @@ export function formatExactClock(wallMs: number): string {
  */
 export function describeMemberState(
   datasource: DatasourceStatus,
-  { problems = [] }: Status,
+  { problems }: Status,
 ): { word: string; tone: string } {
   const { member, state, status, isUnknown, manager, dataserver } = datasource;
   if (isUnknown) return { word: "UNKNOWN", tone: "warn" };
@@ -52,7 +52,7 @@ export function describeMemberState(
 
 export function listMemberFigures(datasource: DatasourceStatus, status: Status): [string, string][] {
   const { member, role, latencyMs, position, connections, dataserver, manager, sinceWallMs, endpoint } = datasource;
-  const { lease, wallMs = Date.now() } = status;
+  const { lease, wallMs } = status;
   const figures: [string, string][] = [
     ["Sessions", `${connections.active} open`],
     ["In this state for", formatDurationInAnyUnit(Math.max(0, wallMs - sinceWallMs))],
@@ -95,7 +95,7 @@ const NEWER_CAUSE_TEXTS: Record<string, string> = {
 };
 
 /** Describes why a member is in its state, or returns null if there is no reason. */
-export function describeReason({ reason, cause = "" }: DatasourceStatus): string | null {
+export function describeReason({ reason, cause }: DatasourceStatus): string | null {
   if (Object.hasOwn(NEWER_CAUSE_TEXTS, cause)) return NEWER_CAUSE_TEXTS[cause] ?? null;
   switch (reason.kind) {
     case "none":

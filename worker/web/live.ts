@@ -173,7 +173,7 @@ export class LiveDataservice {
     this.#fetchAfter(STREAMED_STATUS_TIMEOUT_MS);
   }
 
-  #isOlder({ wallMs = 0 }: Status): boolean {
+  #isOlder({ wallMs }: Status): boolean {
     return wallMs < (this.#snapshot.status?.wallMs ?? 0);
   }
 

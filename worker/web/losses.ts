@@ -45,7 +45,7 @@ export function summarizeLossProblem({ severity, facts = {} }: ProblemLine): Los
  * line says whether a recent incident lost writes.
  */
 export function lossLines(status: Status, last: IncidentLine | null): LossLine[] {
-  const { problems = [], wallMs = Date.now(), coordinator, writesInDoubt } = status;
+  const { problems, wallMs, coordinator, writesInDoubt } = status;
   const losses = problems.filter(({ code }) => code === "writes-lost");
   const open = losses.map(summarizeLossProblem);
   if (!last || wallMs - (last.toWallMs ?? wallMs) > RECENT_MS) return open;

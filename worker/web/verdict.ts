@@ -18,7 +18,7 @@ const INACTIVE_VERDICTS: Record<NonNullable<Status["coordinator"]["standing"]>, 
 };
 
 export function computeWriteVerdict(status: Status): WriteVerdict {
-  const { primary, dataservice, operation, writesInDoubt, problems = [] } = status;
+  const { primary, dataservice, operation, writesInDoubt, problems } = status;
   if (problems.some(({ code }) => code === "standby-waits"))
     return { tone: "bad", headline: "The standby cannot take over: writes may have stopped" };
   if (status.coordinator.standing) return INACTIVE_VERDICTS[status.coordinator.standing];
@@ -73,7 +73,7 @@ export function summarize(status: Status | undefined, errorText?: string): Summa
   if (errorText) return { tone: "warn", headline: errorText, urgency: URGENCY.bad };
   if (!status) return { tone: "busy", headline: "Loading…", urgency: URGENCY.good };
   const { tone, headline } = computeWriteVerdict(status);
-  const problems = (status.problems ?? []).map((problem) => ({
+  const problems = status.problems.map((problem) => ({
     detail: problem.code === "writes-lost" ? summarizeLossProblem(problem).text : problem.detail,
     urgency: URGENCY[problem.severity ?? "warning"],
   }));
@@ -88,7 +88,7 @@ export function summarize(status: Status | undefined, errorText?: string): Summa
 }
 
 /** The tone is never `good`, because no failover protects the writes of a dataservice that is only watched. */
-function watchedVerdict({ primary, problems = [] }: Status, writable: readonly string[]): WriteVerdict {
+function watchedVerdict({ primary, problems }: Status, writable: readonly string[]): WriteVerdict {
   const tone = problems.some(isOutage) ? "bad" : "busy";
   if (writable.length > 1) return { tone, headline: `Only watching: ${writable.join(" and ")} accept writes` };
   return { tone, headline: `Only watching: ${primary === null ? "no primary is seen" : `${primary} is the primary`}` };

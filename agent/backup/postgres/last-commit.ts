@@ -51,36 +51,32 @@ export async function readLastCommitTime(
   number: number,
   counted: CountedRecords = "ends",
 ): Promise<number | null> {
-  const file = await open(path, "r");
-  try {
-    const { buffer: first } = await file.read(Buffer.alloc(SEGMENT_HEADER_BYTES), 0, SEGMENT_HEADER_BYTES, 0);
-    const head = parseSegmentHeader(first);
-    const pageBytes = first.readUInt32LE(PAGE_SIZE_AT);
-    if (!head || Number(head.address) !== number * head.segmentBytes || pageBytes === 0 || READ_BYTES % pageBytes !== 0)
-      throw new Error(`${path} is not the WAL segment that its name says`);
-    /**
-     * `bytes` is the next page without its header. `length` is the size of all of the segment's content after the
-     * current page.
-     */
-    let after = { bytes: Buffer.alloc(0), length: 0 };
-    for (let offset = head.segmentBytes - READ_BYTES; offset >= 0; offset -= READ_BYTES) {
-      const { buffer } = await file.read(Buffer.alloc(READ_BYTES), 0, READ_BYTES, offset);
-      for (let at = READ_BYTES - pageBytes; at >= 0; at -= pageBytes) {
-        // The pages after a WAL switch are not written, so they do not have the expected address.
-        if (buffer.readBigUInt64LE(at + 8) !== head.address + BigInt(offset + at)) continue;
-        const bytes = buffer.subarray(
-          at + (offset + at === 0 ? SEGMENT_HEADER_BYTES : SHORT_HEADER_BYTES),
-          at + pageBytes,
-        );
-        const wallMs = findLastTimeOnPage(bytes, buffer.readUInt32LE(at + 16), after, counted);
-        if (wallMs !== null) return wallMs;
-        after = { bytes, length: after.length + bytes.length };
-      }
+  await using file = await open(path, "r");
+  const { buffer: first } = await file.read(Buffer.alloc(SEGMENT_HEADER_BYTES), 0, SEGMENT_HEADER_BYTES, 0);
+  const head = parseSegmentHeader(first);
+  const pageBytes = first.readUInt32LE(PAGE_SIZE_AT);
+  if (!head || Number(head.address) !== number * head.segmentBytes || pageBytes === 0 || READ_BYTES % pageBytes !== 0)
+    throw new Error(`${path} is not the WAL segment that its name says`);
+  /**
+   * `bytes` is the next page without its header. `length` is the size of all of the segment's content after the
+   * current page.
+   */
+  let after = { bytes: Buffer.alloc(0), length: 0 };
+  for (let offset = head.segmentBytes - READ_BYTES; offset >= 0; offset -= READ_BYTES) {
+    const { buffer } = await file.read(Buffer.alloc(READ_BYTES), 0, READ_BYTES, offset);
+    for (let at = READ_BYTES - pageBytes; at >= 0; at -= pageBytes) {
+      // The pages after a WAL switch are not written, so they do not have the expected address.
+      if (buffer.readBigUInt64LE(at + 8) !== head.address + BigInt(offset + at)) continue;
+      const bytes = buffer.subarray(
+        at + (offset + at === 0 ? SEGMENT_HEADER_BYTES : SHORT_HEADER_BYTES),
+        at + pageBytes,
+      );
+      const wallMs = findLastTimeOnPage(bytes, buffer.readUInt32LE(at + 16), after, counted);
+      if (wallMs !== null) return wallMs;
+      after = { bytes, length: after.length + bytes.length };
     }
-    return null;
-  } finally {
-    await file.close();
   }
+  return null;
 }
 
 /**

@@ -4,12 +4,11 @@
  */
 import { realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { readIfReadable } from "#shared/io/read-file.ts";
 import { RecoveryFailure, type RecoveryPaths } from "./driver.ts";
 import { killAll } from "../../guardian/kill.ts";
 import type { RunAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { serverProcesses, signal as sendSignal } from "../../os/processes.ts";
+import { serverProcesses, signal as sendSignal, readProcessStat } from "../../os/processes.ts";
 import { makeJob, runScript, type Job } from "../../os/job.ts";
 
 const MARKER = "UNFINISHED";
@@ -176,8 +175,6 @@ function isPlainDirectory(path: string): boolean {
  * Returns the pid with its start time, which no later process can share. Returns null if the process is not running.
  */
 function readProcessIdentity(pid: number): string | null {
-  const stat = readIfReadable(`/proc/${pid}/stat`, "latin1");
-  if (stat === null) return null;
-  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  return fields[0] === "Z" ? null : `${pid} ${fields[19]}`;
+  const stat = readProcessStat(pid);
+  return stat && stat.state !== "Z" ? `${pid} ${stat.startTicks}` : null;
 }

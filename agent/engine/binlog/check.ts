@@ -222,7 +222,7 @@ export async function checkServer(
     );
   }
   const { limits, variables } = await queryLimitChecks(targets);
-  const connection = new ServerConnection(targets.own);
+  using connection = new ServerConnection(targets.own);
   const query = (sql: string, ms = CHECK_QUERY_TIMEOUT_MS) => connection.query(sql, ms);
   let first: EngineCheck[] = [];
   try {
@@ -247,8 +247,6 @@ export async function checkServer(
       ...limits,
       first.find(({ ok }) => !ok) ?? toEngineCheck(SERVER_RESPONDS, causedBy(error, failing(found, remedy))),
     ];
-  } finally {
-    connection.discard();
   }
 }
 
@@ -393,7 +391,7 @@ async function checkReplicationAccount({
   const accounts = await listReplicationAccounts(queryAsAgent, target.user).catch(() => []);
   const route = await findModelRoute(queryAsAgent);
   // This is the host's own server, whose key may be newer than the stored one.
-  const connection = new ServerConnection({
+  using connection = new ServerConnection({
     ...target,
     at: accounts.some(({ host }) => host === MODEL_HOST) ? route.at : target.at,
     tls: () => target.tls?.() ?? route.tls?.() ?? null,
@@ -420,8 +418,6 @@ async function checkReplicationAccount({
       found,
       `write its password to the group [${target.user}] of server.password_file, in quotes; if there is no such account, create it on the primary`,
     );
-  } finally {
-    connection.discard();
   }
 }
 

@@ -76,27 +76,19 @@ export async function walkLog(
   onTransaction: (transaction: MariadbLogTransaction) => void,
   { from = MAGIC_BYTES, unfinished = null }: WalkStart = {},
 ): Promise<WalkEnd> {
-  const file = await open(path, "r");
-  try {
-    return await walk(new BinlogEventReader(file), onTransaction, { path, from, unfinished });
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  return await walk(new BinlogEventReader(file), onTransaction, { path, from, unfinished });
 }
 
 /** Returns the last GTID of each server id before this file, from its GTID list event. Throws like `walkLog`. */
 export async function readGtidsBefore(path: string): Promise<Gtid[]> {
-  const file = await open(path, "r");
-  try {
-    const events = new BinlogEventReader(file);
-    for (let offset = MAGIC_BYTES; ;) {
-      const event = await events.readAt(offset);
-      if (event?.type === GTID_LIST) return parseGtidList(event.bytes);
-      if (event === null || event.type === GTID) return [];
-      offset += event.bytes.length;
-    }
-  } finally {
-    await file.close();
+  await using file = await open(path, "r");
+  const events = new BinlogEventReader(file);
+  for (let offset = MAGIC_BYTES; ;) {
+    const event = await events.readAt(offset);
+    if (event?.type === GTID_LIST) return parseGtidList(event.bytes);
+    if (event === null || event.type === GTID) return [];
+    offset += event.bytes.length;
   }
 }
 

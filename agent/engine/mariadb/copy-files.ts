@@ -6,6 +6,7 @@ import { formatNameList, decodeTableName } from "../binlog/rebuild/tables.ts";
 import { Refusal } from "../refusal.ts";
 import { DAMAGE_REMEDY } from "./copy-output.ts";
 import { findBackupProgram } from "./copy-source.ts";
+import { quoteOptionValue } from "../binlog/connection/option-file.ts";
 
 /** The tool writes the source's page size and encryption plugin to this file, with all of the plugin's variables. */
 const BACKUP_OPTION_FILE = "backup-my.cnf";
@@ -23,7 +24,7 @@ export function buildPrepareCommand(options: BinlogOptions, directory: string): 
 export async function useLocalKeys(job: Job, directory: string, defaults: ReadonlyMap<string, string>): Promise<void> {
   const lines = [...defaults]
     .filter(([name]) => name === "plugin-dir" || name.startsWith("file-key-management-"))
-    .map(([name, value]) => `loose-${name}="${value.replaceAll(/[\\"]/g, String.raw`\$&`)}"`);
+    .map(([name, value]) => `loose-${name}=${quoteOptionValue(value)}`);
   if (lines.length === 0) return;
   await runScript(job, String.raw`printf '\n%s\n' "$OWN" >>"$1"`, [join(directory, BACKUP_OPTION_FILE)], {
     OWN: lines.join("\n"),

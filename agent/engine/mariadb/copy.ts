@@ -6,12 +6,12 @@
  * promoted.
  */
 import { existsSync, readFileSync } from "node:fs";
-import { readdir, readFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { Deadline } from "../../os/deadline.ts";
 import { commandAs } from "../../os/account.ts";
-import { signal as sendSignal } from "../../os/processes.ts";
+import { signal as sendSignal, listPids } from "../../os/processes.ts";
 import { until } from "../../os/wait.ts";
 import { Refusal } from "../refusal.ts";
 import { run, type RunProgramOptions } from "../../os/programs.ts";
@@ -78,8 +78,8 @@ async function killOrphanedTools({ options: { dataDirectory } }: RebuildContext)
     `\0${await readFile(`/proc/${pid}/environ`, "utf8").catch(() => "")}`.includes(mark);
   await until({ everyMs: 100, deadline: new Deadline(QUERY_TIMEOUT_MS) }, async () => {
     let isClear = true;
-    for (const pid of (await readdir("/proc")).map(Number)) {
-      if (!(pid > 0 && (await isTool(pid)))) continue;
+    for (const pid of listPids()) {
+      if (!(await isTool(pid))) continue;
       sendSignal(pid, "SIGKILL");
       isClear = false;
     }

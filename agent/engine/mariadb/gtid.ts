@@ -10,8 +10,8 @@
  * a transaction that changes nothing, under a server id that is never used again.
  *
  * Writes under other ids can also move the apparent end of timeline 1. So if two logs went from timeline 1 to the same
- * next timeline, they count as having left it at the same point. A marker at every promotion would make each end exact.
- * But during a rolling upgrade, older agents would take it for a local write on the replica.
+ * next timeline, they count as having left it at the same point. That holds, because only one reign has that
+ * next timeline. A marker at every promotion would not replace the rule, because stored logs have none.
  */
 import { formatLsn, type Position } from "#shared/domain/position.ts";
 import { decodeMarkerTimeline, decodePrimaryTimeline } from "../binlog/replication/server-id.ts";

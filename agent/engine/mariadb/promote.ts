@@ -35,7 +35,7 @@ export async function promote(control: Control, promotion: PromotionContext): Pr
   const [logged, ...others] = parseGtids(columnText(before?.["written"]));
   const domain = logged && others.length === 0 ? `, GLOBAL gtid_domain_id = ${logged.domain}` : "";
   await runQuery(control, `SET GLOBAL server_id = ${primaryServerId(timeline)}${domain}`);
-  const opener = connect();
+  using opener = connect();
   try {
     // A reader's lock can block the transactions that are still to be applied.
     await killOlderSessions(control, opener);
@@ -69,8 +69,6 @@ export async function promote(control: Control, promotion: PromotionContext): Pr
     // Turn semi-sync off, or the replica's SQL thread would wait for acknowledgements.
     await runQuery(control, "SET GLOBAL rpl_semi_sync_master_enabled = 0").catch(() => {});
     throw error;
-  } finally {
-    opener.discard();
   }
 }
 

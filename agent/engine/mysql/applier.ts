@@ -110,15 +110,11 @@ async function isRelayLogComplete(query: QueryFn, dataDirectory: string, status:
 }
 
 async function endsInCommit(path: string): Promise<boolean> {
-  const file = await open(path);
-  try {
-    const end = Buffer.alloc(Math.max(...XID_BYTES));
-    await file.read(end, 0, end.length, Math.max(0, (await file.stat()).size - end.length));
-    return XID_BYTES.some((bytes) => {
-      const event = end.subarray(-bytes);
-      return event[TYPE_AT] === XID && event.readUInt32LE(SIZE_AT) === bytes;
-    });
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path);
+  const end = Buffer.alloc(Math.max(...XID_BYTES));
+  await file.read(end, 0, end.length, Math.max(0, (await file.stat()).size - end.length));
+  return XID_BYTES.some((bytes) => {
+    const event = end.subarray(-bytes);
+    return event[TYPE_AT] === XID && event.readUInt32LE(SIZE_AT) === bytes;
+  });
 }

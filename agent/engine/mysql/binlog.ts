@@ -32,26 +32,18 @@ interface WalkBinlogOptions {
  * Error if the file cannot be parsed.
  */
 export async function walkBinlog(path: string, options: WalkBinlogOptions = {}): Promise<BinlogFile> {
-  const file = await open(path, "r");
-  try {
-    return await walk(new BinlogEventReader(file), options);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  return await walk(new BinlogEventReader(file), options);
 }
 
 /** Returns the GTIDs in the files before this one, from its Previous_gtids event. */
 export async function readPreviousGtids(path: string): Promise<GtidSet> {
-  const file = await open(path, "r");
-  try {
-    const events = new BinlogEventReader(file);
-    const first = await events.readFormatDescription();
-    const second = await events.readAt(MAGIC_BYTES + first.bytes.length);
-    if (second?.type !== PREVIOUS_GTIDS) throw new Error(`${path} does not say what was written before it`);
-    return parsePreviousGtids(second.bytes);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  const events = new BinlogEventReader(file);
+  const first = await events.readFormatDescription();
+  const second = await events.readAt(MAGIC_BYTES + first.bytes.length);
+  if (second?.type !== PREVIOUS_GTIDS) throw new Error(`${path} does not say what was written before it`);
+  return parsePreviousGtids(second.bytes);
 }
 
 async function walk(

@@ -89,7 +89,7 @@ export async function promote(
   await assertReadOnly(control, ALREADY_PRIMARY);
   await stopReceiving(control);
   const { awaited } = readMetadata(control.options.dataDirectory);
-  const opener = connect();
+  using opener = connect();
   try {
     // A reader's lock can block the transactions that are still to be applied.
     await killOlderSessions(control, opener);
@@ -109,8 +109,6 @@ export async function promote(
     // Turn semi-sync off, or the replica's applier would wait for acknowledgements.
     if (awaited > 0) await setSemiSyncVariables((sql) => runQuery(control, sql), { enabled: "0" }).catch(() => {});
     throw error;
-  } finally {
-    opener.discard();
   }
 }
 

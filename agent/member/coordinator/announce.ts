@@ -38,9 +38,6 @@ async function readRefusal(response: Response): Promise<string | null> {
       .catch(() => ""),
   );
   if (problem) return `is not reached: ${problem.detail}: ${problem.remedy}`;
-  const { code, detail = "" } = (await response.json().catch(() => ({}))) as { code?: string; detail?: string };
-  if (response.ok) return null;
-  return code === "not-found"
-    ? "is of an older version: upgrade it first"
-    : `answers ${response.status} ${detail}`.trim();
+  const { detail = "" } = (await response.json().catch(() => ({}))) as { detail?: string };
+  return response.ok ? null : `answers ${response.status} ${detail}`.trim();
 }

@@ -50,8 +50,7 @@ export async function findFirewall(
   const isEnabled = obstacle === null && server.kernel_door !== "off";
   if (isEnabled) firewall.keepReady();
   const found = { ...NO_LEASE_FIREWALL, isEnabled, isRequired, canBeBypassed: isEnabled && bypass !== null };
-  // Agents of the first release wrote no `FirewallRecord` file. For them, the stored lease is the only sign that rules
-  // were installed.
+  // Without a record, as on a full disk, the stored lease is the only sign that rules were installed.
   const hadFirewall = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
   if (openRecord(config, server).mayBeInstalled ?? hadFirewall) {
     if (!canWork) log.error({ table: getTableName(config, server) }, LEFT_BEHIND);

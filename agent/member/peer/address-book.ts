@@ -28,7 +28,7 @@ const zBook = z.strictObject({
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(MAX_PEERS),
   /** The primary, according to the newest read-write route. */
   writers: zName.nullable(),
-  /** The newest list of replicas for readers, on a host with a connector. Format 2. */
+  /** The newest list of replicas for readers, on a host with a connector. */
   readers: zRoute.optional(),
 });
 
@@ -86,7 +86,7 @@ export class AddressBook implements AddressBookPort {
 }
 
 function serialize(known: AddressBookData): string {
-  return `${JSON.stringify({ format: known.readers ? 2 : 1, ...known })}\n`;
+  return `${JSON.stringify({ format: 2, ...known })}\n`;
 }
 
 /** Returns the peers named in a reply, followed by the other known peers. */

@@ -27,9 +27,7 @@ function sharedKey(peerKey: string, listener: string): Buffer {
     .digest();
 }
 
-/**
- * The PSK identity, which says which key a connection uses during a rotation. Older agents neither send nor read it.
- */
+/** The PSK identity, which says which key a connection uses during a rotation. */
 function computePskIdentity(peerKey: string): string {
   return `interrex ${createHmac("sha256", peerKey).update("interrex-peer-identity-1").digest("hex").slice(0, 16)}`;
 }

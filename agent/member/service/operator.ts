@@ -62,7 +62,7 @@ export async function statusMain(configPath: string): Promise<AgentStatus> {
 
 async function ask<Response>(stateDirectory: string, request: z.infer<typeof zRequest>): Promise<Response> {
   const response = await readAll(connectPrivateSocket(stateDirectory, AGENT_SOCKET).end(JSON.stringify(request)));
-  if (response === "") throw new Error("it has closed the connection, as an agent of an earlier version does");
+  if (response === "") throw new Error("it has closed the connection");
   return JSON.parse(response) as Response;
 }
 

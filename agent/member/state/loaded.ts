@@ -44,7 +44,7 @@ function writeRecord(stateDirectory: string, loaded: LoadedRecord): void {
 
 /**
  * Whether the agent `pid` runs with the current content of `file` and its current token. Returns null if the agent left
- * no record, as those before 0.5.0 do not write one.
+ * no record, as on a full disk.
  */
 export function hasLoaded(stateDirectory: string, pid: number, file: string): boolean | null {
   const loaded = readRecord(stateDirectory);

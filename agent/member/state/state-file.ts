@@ -17,6 +17,7 @@ import { readJson } from "../../os/json.ts";
 import { zClocks, zInstallation, zName, zPosition, zUpstream } from "#shared/domain/wire/common.ts";
 import { zJournal, zLocalReigns, zWitnessedReigns } from "#shared/domain/wire/promises.ts";
 import { zReleaseCause } from "#shared/domain/wire/poll.ts";
+import { migrate } from "../../migrations.ts";
 
 const zCount = z.int().min(0);
 /**
@@ -25,10 +26,7 @@ const zCount = z.int().min(0);
  */
 const RESERVE_BYTES = 8_192;
 const RESERVES = 8;
-/**
- * 1: the first release. 2: adds `wroteOutsideReign`. 3: adds `installation`, the number of the coordinator that took
- * over last. 4: adds long promises, and the state of `rex agent continue`. 5: adds what `usesFormat5` looks for.
- */
+/** The format of `state.json`. The previous release reads it too, for a rollback. */
 const FORMAT = 5;
 const zState = z.strictObject({
   format: z.int().min(1).max(FORMAT),
@@ -36,20 +34,16 @@ const zState = z.strictObject({
   host: zName,
   startCount: zCount,
   incarnation: z.string().min(1),
-  place: z.string().nullable().default(null),
+  place: z.string().nullable(),
   systemId: z.string().nullable(),
   founded: z.boolean(),
   epochSeen: zCount,
   opSeen: zCount,
   attempted: zCount,
-  /** Not recorded before format 2. */
-  wroteOutsideReign: z.boolean().default(false),
-  /**
-   * The last epoch in which this server may have written to its own log. If an older file lacks it, `attempted` is
-   * assumed.
-   */
-  ownEpoch: zCount.optional(),
-  isDamaged: z.boolean().default(false),
+  wroteOutsideReign: z.boolean(),
+  /** The last epoch in which this server may have written to its own log. */
+  ownEpoch: zCount,
+  isDamaged: z.boolean(),
   released: zCount,
   releaseCause: zReleaseCause,
   policy: z.enum(["automatic", "manual", "maintenance"]),
@@ -57,8 +51,8 @@ const zState = z.strictObject({
   electorate: z.strictObject({ version: zCount, members: z.array(z.string()) }),
   syncSet: z.strictObject({ version: zCount, k: zCount, members: z.array(z.string()) }),
   frozenOp: zCount.nullable(),
-  frozenEpoch: zCount.nullable().default(null),
-  promiseBindsMs: zCount.default(0),
+  frozenEpoch: zCount.nullable(),
+  promiseBindsMs: zCount,
   promise: z
     .strictObject({
       holder: z.string(),
@@ -69,8 +63,7 @@ const zState = z.strictObject({
       long: z.strictObject({ asker: z.string(), firmMs: zCount }).optional(),
       isLocal: z.literal(true).optional(),
     })
-    .nullable()
-    .default(null),
+    .nullable(),
   waived: z.array(zName).optional(),
   localReigns: zLocalReigns.optional(),
   witnessed: zWitnessedReigns.optional(),
@@ -79,46 +72,37 @@ const zState = z.strictObject({
   upstream: zUpstream.nullable(),
   version: zCount,
   mac: z.string(),
-  installation: zInstallation.nullable().default(null),
-  furthest: zPosition.nullable().default(null),
+  installation: zInstallation.nullable(),
+  furthest: zPosition.nullable(),
 });
 const zLease = z.strictObject({
   format: z.literal(1),
   version: zCount,
   mac: z.string(),
-  opened: zCount.default(0),
+  opened: zCount,
   lease: z
     .strictObject({
       epoch: zCount,
       ttlMs: zCount,
       base: zClocks,
       bootId: z.string(),
-      hasLeaseDoor: z.boolean().default(false),
+      hasLeaseDoor: z.boolean(),
     })
     .nullable(),
   /**
    * The id of the data directory's content when `furthest` was recorded. The position is ignored if that id has
    * changed, as after a rebuild.
    */
-  incarnation: z.string().default(""),
-  furthest: zPosition.nullable().default(null),
+  incarnation: z.string(),
+  furthest: zPosition.nullable(),
 });
 
-/**
- * The list of members has a file of its own, because every member stores it and earlier releases would reject it in
- * `state.json`. They do not update it either, so it counts only if the last start of the agent has written it.
- */
+/** Releases before 0.7.0 do not update this file, so it counts only if the last start of the agent has written it. */
 const zMembers = z.strictObject({ format: z.literal(1), startCount: zCount, members: z.array(zName) });
-
-function usesFormat5({ promise, localReigns = [], witnessed, unawaited, journal }: MemberDurable): boolean {
-  return (
-    Boolean(promise?.isLocal ?? witnessed ?? unawaited ?? journal) || localReigns.some(({ isCompared }) => isCompared)
-  );
-}
 
 /** Checks the invariant that a member never attempts or releases an epoch that it has not seen. */
 function isConsistent({ attempted, ownEpoch, released, epochSeen }: z.infer<typeof zState>): boolean {
-  return attempted <= epochSeen && released <= epochSeen && (ownEpoch ?? 0) <= attempted;
+  return attempted <= epochSeen && released <= epochSeen && ownEpoch <= attempted;
 }
 
 /** The state file cannot be read or written; the message names it and the remedy. */
@@ -157,7 +141,10 @@ export class StateFile {
   read(): MemberDurable | null {
     const text = readStateText(this.#stateJson);
     if (text === null) return null;
-    const state = readJson(text, zState);
+    const state = readJson(
+      text,
+      z.preprocess((stored) => migrate("state", stored), zState),
+    );
     if (!state || !isConsistent(state)) {
       throw new StateFileError(
         `state file ${this.#stateJson} is damaged or of another format: restore it, or move it away and have this member readmitted`,
@@ -165,15 +152,16 @@ export class StateFile {
     }
     const { format: _, ...durable } = state;
     // A missing or torn lease file only means that no lease is held: the agent then fences.
-    const leaseFile = readJson(readStateText(this.#leaseJson) ?? "", zLease);
+    const leaseFile = readJson(
+      readStateText(this.#leaseJson) ?? "",
+      z.preprocess((stored) => migrate("lease", stored), zLease),
+    );
     const newer =
       leaseFile && leaseFile.version > durable.version ? { version: leaseFile.version, mac: leaseFile.mac } : {};
-    const ownEpoch = durable.ownEpoch ?? durable.attempted;
     const listed = readJson(readStateText(this.#membersJson) ?? "", zMembers);
     return {
       ...durable,
       ...(listed && listed.startCount >= durable.startCount && { members: listed.members }),
-      ownEpoch,
       ...newer,
       opened: Math.min(leaseFile?.opened ?? 0, durable.attempted),
       furthest: pickFurthest(durable, leaseFile),
@@ -187,20 +175,15 @@ export class StateFile {
    * Spec: ID-5
    */
   write(durable: MemberDurable, fsync: boolean): void {
-    const { lease, opened, wroteOutsideReign, installation, members, ...state } = durable;
+    const { lease, opened, members, ...state } = durable;
     const { version, mac, incarnation, furthest: mark } = state;
     const leaseText = serialize({ format: 1, version, mac, opened, lease, incarnation, furthest: mark });
     if (!fsync && this.#newest !== null && isLeaseExtension(this.#newest, durable)) {
       this.#extension = leaseText;
       this.#background ??= this.#extend();
     } else {
-      // The oldest format that can hold the state is written, so that the file stays readable for earlier releases.
-      const earlier = wroteOutsideReign ? { format: 2, wroteOutsideReign } : { format: 1 };
-      const released = installation ? { format: 3, wroteOutsideReign, installation } : earlier;
-      const fourth = state.promise?.long || state.waived || state.localReigns ? { ...released, format: 4 } : released;
-      const format = usesFormat5(durable) ? { ...released, format: FORMAT } : fourth;
       if (fsync && members) this.#writeMembers({ format: 1, startCount: state.startCount, members });
-      if (fsync) this.#replace(this.#stateJson, serialize({ ...format, ...state }), true);
+      if (fsync) this.#replace(this.#stateJson, serialize({ format: FORMAT, ...state }), true);
       this.#replace(this.#leaseJson, leaseText, false);
       this.#extension = null;
       if (fsync) this.#keepReserves();
@@ -228,15 +211,11 @@ export class StateFile {
     while (this.#extension !== null) {
       const text = this.#extension;
       try {
-        const file = await this.#openLeaseFile();
-        try {
-          const { size } = await file.stat();
-          // A single write, so that a killed agent cannot leave partial content. The padding overwrites the rest of a
-          // longer old text.
-          if (this.#extension === text) await file.write(text.padEnd(size), 0);
-        } finally {
-          await file.close();
-        }
+        await using file = await this.#openLeaseFile();
+        const { size } = await file.stat();
+        // A single write, so that a killed agent cannot leave partial content. The padding overwrites the rest of a
+        // longer old text.
+        if (this.#extension === text) await file.write(text.padEnd(size), 0);
       } catch (error) {
         this.#onLateFailure(toWriteError(this.#leaseJson, error));
       }

@@ -38,8 +38,7 @@ const TIMEOUT_MS = 3_000;
 export interface CoordinatorCheckResult {
   checks: EngineCheck[];
   /**
-   * What the coordinator tells this host about its dataservice. Null if the coordinator is of an earlier version,
-   * refuses this agent or cannot be reached.
+   * What the coordinator tells this host about its dataservice. Null if the coordinator refuses this agent or cannot be reached.
    */
   view: HostView | null;
   /** Whether the coordinator has answered that it does not know this host, its token or its dataservice. */

@@ -3,7 +3,7 @@
  * character, so these are only warnings. The messages never quote a line.
  */
 import { type Misprint, findMisprint } from "#shared/domain/misprints.ts";
-import { readIfReadable } from "#shared/io/read-file.ts";
+import { readEditedFile } from "#shared/io/read-file.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { passwordFileFault } from "../../member/connector/password-file.ts";
 import { type Requirement, type CheckFinding, warning } from "../../engine/requirements.ts";
@@ -43,8 +43,11 @@ function checkPasswordFile(
 
 /** Returns no lines for a file that cannot be read. The code that needs the file reports that error. */
 function readLines(path: string | undefined): string[] {
-  const text = path === undefined ? "" : readIfReadable(path);
-  return text?.replace(/^\uFEFF/, "").split(/\r*\n/) ?? [];
+  try {
+    return path === undefined ? [] : readEditedFile(path).split(/\r*\n/);
+  } catch {
+    return [];
+  }
 }
 
 /** Checks a line in `.pgpass` format. libpq does not trim whitespace, so a space becomes part of its field. */

@@ -79,14 +79,13 @@ async function fetchPrimaryConfiguration(
   isOptional: boolean,
 ): Promise<Configuration | string> {
   const { member: to = "", agent: endpoint, server } = view.members.find(({ member }) => member === view.primary) ?? {};
-  const { peerKey: key } = view;
-  if (!endpoint || !server || key === undefined) return "the coordinator is of an earlier version";
+  if (!endpoint || !server) return "the primary's agent has not reported its address";
   const user = login?.name ?? options.replicationUser ?? "";
   const password = getSoftware(found.server).passwordFor(found, { user, given: login?.password ?? null, server });
   if (password === "") return `it has no password for ${user}, which is needed to read the primary's configuration`;
   try {
     const fetch = async () =>
-      fetchConfiguration({ from: view.host, to, endpoint, key: (await readView()).peerKey ?? key }, { user, password });
+      fetchConfiguration({ from: view.host, to, endpoint, key: (await readView()).peerKey }, { user, password });
     const pollOptions = { everyMs: RETRY_INTERVAL_MS, deadline: new Deadline(FETCH_TIMEOUT_MS) };
     return (await retry(pollOptions, fetch, () => true)) ?? `the agent of ${to} is of an earlier version`;
   } catch (error) {

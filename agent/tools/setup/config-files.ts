@@ -126,13 +126,12 @@ export function configFiles(
 
 function keepProxy(host: Host, { top }: ConfigValues): Change[] {
   const coordinator = String(top["coordinator"]);
-  const mayNeedProxy =
-    host.hasSystemd && top["proxy"] === undefined && coordinator.startsWith("https:") && URL.canParse(coordinator);
+  const mayNeedProxy = host.hasSystemd && top["proxy"] === undefined && URL.canParse(coordinator);
   const proxy = mayNeedProxy ? chooseProxy(new URL(coordinator), undefined, process.env) : undefined;
   if (proxy === undefined) return [];
   const path = proxyFile(host);
   return writeFile(
-    { path, content: `HTTPS_PROXY=${proxy.url.href}\n`, mode: 0o600 },
+    { path, content: `HTTPS_PROXY=${proxy.href}\n`, mode: 0o600 },
     `keep this shell's HTTPS_PROXY in ${path}`,
   );
 }

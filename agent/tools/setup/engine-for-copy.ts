@@ -32,7 +32,6 @@ export async function engineForCopy(
 }
 
 function findSourceAgent({ host, port }: Endpoint, { host: from, members, peerKey: key }: HostView): PeerTarget {
-  if (key === undefined) throw new Error("the coordinator is of an earlier version: upgrade it first");
   const source = members.find(({ server }) => server?.host === host && server.port === port);
   if (!source?.agent) throw new Error(`no agent has reported for the server at ${hostAndPort(host, port)}: start it`);
   return { from, to: source.member, endpoint: source.agent, key };

@@ -1,5 +1,5 @@
 /** Safety checks that stop setup until the operator has made a decision. */
-import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
+import { existsSync, realpathSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { holdsLease } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
@@ -12,6 +12,7 @@ import { findRunningAgent } from "../../os/lock.ts";
 import { runsReplacedCode } from "../../os/replaced-code.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
+import { readProcessStat } from "../../os/processes.ts";
 
 /** Throws if the agent is configured for another server. A host has one agent, which controls one server. */
 export function assertSameServer(host: Host, configured: ConfigValues | null, found: FoundServer | null): void {
@@ -57,7 +58,6 @@ export function assertWillNotFence({
 
 /** /proc/PID/stat gives a process's start time in hundredths of a second since boot. */
 const TICK_MS = 10;
-const START_FIELD = 22;
 
 /** Returns the process ID of the agent that uses this state directory, or null if none runs. */
 export function agentPid(stateDirectory: string): number | null {
@@ -78,10 +78,7 @@ export function runsOldCode(host: Host, pid: number): boolean {
 
 /** Returns when a process started, in terms of the current wall clock. */
 export function startedMs(pid: number): number {
-  const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-  // The second field is the process's name in parentheses, which may hold spaces itself.
-  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  return Date.now() - bootNowMs() + Number(fields[START_FIELD - 3]) * TICK_MS;
+  return Date.now() - bootNowMs() + (readProcessStat(pid)?.startTicks ?? Number.NaN) * TICK_MS;
 }
 
 const WRITABLE_BY_OTHERS = 0o022;

@@ -291,7 +291,7 @@ export async function hasRoomForCopy(dataDirectory: string): Promise<boolean> {
 
 export function getReplicationPassword({ replicationPassword }: HostView): string {
   if (replicationPassword !== undefined) return replicationPassword;
-  throw new SetupError(["the coordinator is of an earlier version: upgrade it, or give --replication-user"]);
+  throw new SetupError(["this host is not a member, so it gets no replication password"]);
 }
 
 function hasPrimary({ members, primary }: HostView): boolean {

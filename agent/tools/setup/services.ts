@@ -71,8 +71,6 @@ interface AgentRestart {
 }
 
 async function effectOfRestart({ top, tables }: ConfigValues, endsConnector = false): Promise<string> {
-  // Before 0.5.0 the connector ran inside the agent. If there is no separate connector process, a restart cuts its
-  // sessions.
   const isRunning = (await listRunningConnectors(String(top["state_directory"]))).length > 0;
   const isCut = tables["connector"] === undefined ? isRunning : endsConnector || !isRunning;
   const sessions = `sessions through this host's connector ${isCut ? "are cut" : "continue"}`;

@@ -1,5 +1,5 @@
 /** Runs the agent's own checks on a configuration before it is written. */
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -72,7 +72,8 @@ export async function withTrialFile<T>(
   token: string,
   use: (file: string) => Promise<T>,
 ): Promise<T> {
-  const directory = mkdtempSync(join(tmpdir(), "interrex-setup-"));
+  using temporary = mkdtempDisposableSync(join(tmpdir(), "interrex-setup-"));
+  const directory = temporary.path;
   const file = join(directory, "agent.toml");
   try {
     const tokenPath = join(directory, "token");
@@ -82,8 +83,6 @@ export async function withTrialFile<T>(
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error;
     throw new SetupError(error.lines.map((line) => line.replaceAll(file, agentFile(host))));
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
   }
 }
 

@@ -36,7 +36,7 @@ export interface Problem {
   facts: ProblemFacts;
 }
 
-/** Whether a problem keeps clients from writing. An older coordinator reports no severity. */
+/** Whether a problem keeps clients from writing. */
 export function isOutage({ code, severity }: { code: ReceivedCode; severity?: Severity | undefined }): boolean {
   return severity === "critical" && meaningOf(code).writes !== "continue";
 }

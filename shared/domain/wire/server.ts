@@ -143,7 +143,6 @@ const zHealth = z.strictObject({
   errant: zErrant.optional(),
 });
 
-export type MemberPhase = MemberServerReport["phase"];
 export type MemberServerReport = z.infer<typeof zMemberServerReport>;
 export const zMemberServerReport = z.strictObject({
   /**

@@ -117,6 +117,9 @@ export function testWire(engine: Engine): void {
       const login = await buildLogin(primary);
       await primary.type(`rex agent setup --allow ${isPostgres ? "samenet" : "all"} --apply`);
       await company.shows(company.at.app1, login, /systemid/);
+      // Without the model, a rotation would log the copies' names, and stop a replica that lacks one.
+      const listHosts = `${asRoot} "SELECT host FROM mysql.user WHERE user = 'interrex'"`;
+      if (!isPostgres) await company.shows(replica, listHosts, /^%$[^]*^127\.0\.0\.0\/|^127\.0\.0\.0\/[^]*^%$/m);
       const listStreams = isPostgres
         ? "SELECT client_addr FROM pg_stat_replication"
         : "SELECT host FROM information_schema.processlist WHERE user = 'interrex'";

@@ -186,12 +186,6 @@ export const SEARCHES: Record<ModelName, Search[]> = {
     { size: "small", about: "a member that joins", bounds: { hasNewcomer: 1 }, needs: ["electsOnlyKnown"] },
     {
       size: "small",
-      about: "an agent of an earlier version",
-      bounds: { members: 2, hasOldAgent: 1 },
-      needs: ["ignoresOldAgents"],
-    },
-    {
-      size: "small",
       about: "an old image of the primary's disk",
       bounds: { members: 2, hasOldImage: 1 },
       needs: ["comparesLogs", "needsWholeLog"],

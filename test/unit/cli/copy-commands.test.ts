@@ -17,6 +17,7 @@ const SECRETS = { secret: "a-secret-that-is-long", authority: null };
 const COPY: Copy = { dataservice: "alpha", creation: "", mac: "", migration: 7, since: "", cursor: "", tables: {} };
 const BEGUN: OperationStatus = {
   op: 7,
+  command: "coordinator-restored",
   kind: "coordinator-restored",
   requestedBy: "operator",
   state: "succeeded",

@@ -41,6 +41,7 @@ function operation(
   const ended = state === "running" ? null : Date.UTC(2026, 0, 1, 0, 0, 1, 250);
   return {
     op: 7,
+    command: given.kind ?? "failover",
     kind: "failover",
     requestedBy: "operator",
     state,
@@ -674,8 +675,22 @@ describe("webhook", () => {
 
   it("ls lists the webhooks, and delete deletes one", async () => {
     api.webhooks = [
-      { id: "w1", url: "https://example.com/hook", events: null, createdWallMs: Date.UTC(2026, 0, 1) },
-      { id: "w2", url: "https://example.com/b", events: ["founded", "late"], createdWallMs: Date.UTC(2026, 0, 1) },
+      {
+        id: "w1",
+        url: "https://example.com/hook",
+        events: null,
+        createdWallMs: Date.UTC(2026, 0, 1),
+        template: "standard",
+        disabledWallMs: null,
+      },
+      {
+        id: "w2",
+        url: "https://example.com/b",
+        events: ["founded", "late"],
+        createdWallMs: Date.UTC(2026, 0, 1),
+        template: "standard",
+        disabledWallMs: null,
+      },
     ];
     expect((await run(["webhook", "ls"])).out).toBe(
       [
@@ -882,7 +897,7 @@ describe("connections and routers", () => {
       api.override = (line) => {
         if (line.startsWith("PATCH")) return { status: 200, body: { order: "offline" } };
         // The connector has heard of the order when it reports so.
-        if ((asked += 1) > 2) api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+        if ((asked += 1) > 2) api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0, targets: [] }];
         return undefined;
       };
       const { status, out } = await run(["router", typed, "offline"]);
@@ -905,14 +920,14 @@ describe("connections and routers", () => {
       expect(await drain()).toMatchObject({ status: 0, err });
       expect(await drain("--strict")).toMatchObject({ status: 1, err });
       serve(0);
-      api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+      api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0, targets: [] }];
       expect(await drain("--strict")).toMatchObject({ status: 0, err: "" });
     },
   );
 
   it("`router app1 drain` does not report an unresponsive connector as drained", async () => {
     serve(1);
-    api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0 }];
+    api.status.routers = [{ ...CONNECTOR, state: "offline", active: 0, targets: [] }];
     const answer = { status: 200, body: { order: "drain" }, headers: { "Interrex-Unconfirmed": "app1" } };
     api.override = (line) => (line.startsWith("PATCH") ? answer : undefined);
     expect(await run(["router", "app1", "drain"])).toMatchObject({

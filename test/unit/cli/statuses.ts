@@ -10,8 +10,10 @@ export function datasource(member: string, given: Partial<DatasourceStatus>): Da
     role: "replica",
     state: "online",
     reason: { kind: "none" },
+    cause: given.reason?.kind ?? "none",
     status: "ok",
     sinceWallMs: 0,
+    observedAfterWallMs: null,
     position: null,
     progress: null,
     latencyMs: null,
@@ -29,6 +31,9 @@ export function datasource(member: string, given: Partial<DatasourceStatus>): Da
 export function status(given: Partial<Status> & Pick<Status, "datasources">): Status {
   return {
     dataservice: "alpha",
+    wallMs: 0,
+    lease: null,
+    problems: [],
     founded: true,
     founding: null,
     policy: "automatic",
@@ -43,7 +48,7 @@ export function status(given: Partial<Status> & Pick<Status, "datasources">): St
 }
 
 export function router(host: string, pid: number, created: number): Status["routers"][number] {
-  return { name: `connector@${host}`, host, pid, state: "online", created, active: 0 };
+  return { name: `connector@${host}`, host, pid, state: "online", created, active: 0, targets: [] };
 }
 
 function following(upstream: string, state: Replicator["state"]): Replicator {

@@ -1,7 +1,7 @@
-import { describe, expect, it, test } from "vitest";
+import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { zCreate, zOperatorCommand, zStatus } from "#shared/protocol/api.ts";
-import { UNKNOWN_HEALTH, type Command, type Poll, type Reply, type Upstream } from "#shared/domain/messages.ts";
+import type { Command, Poll, Reply, Upstream } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { zCommand } from "#shared/domain/wire/commands.ts";
 import { zPoll } from "#shared/domain/wire/poll.ts";
@@ -184,30 +184,15 @@ describe("a poll", () => {
     expect(complaints(zPoll, withField(POLL, path, { junk: true }))).toEqual([path]);
   });
 
-  it.each(Object.keys(POLL).filter((key) => key !== "place"))(
-    "without the field %s is refused, and the error names that field",
-    (key) => {
-      const { [key as keyof Poll]: _, ...rest } = POLL;
-      expect(complaints(zPoll, rest)).toEqual([key]);
-    },
-  );
+  it.each(Object.keys(POLL))("without the field %s is refused, and the error names that field", (key) => {
+    const { [key as keyof Poll]: _, ...rest } = POLL;
+    expect(complaints(zPoll, rest)).toEqual([key]);
+  });
 
   it("with an unknown field is refused", () => {
     expect(zPoll.safeParse({ ...POLL, mood: "good" }).error?.issues).toMatchObject([
       { code: "unrecognized_keys", keys: ["mood"] },
     ]);
-  });
-
-  test("from an older agent that does not report its machine (`place`) is accepted, with null in that field", () => {
-    const { place: _, ...poll } = POLL;
-    expect(zPoll.parse(poll)).toEqual({ ...POLL, place: null });
-  });
-
-  test("of protocol version 1 is parsed with unknown server health", () => {
-    const { health: _, wroteOutsideReign, ...server } = POLL.server as NonNullable<Poll["server"]>;
-    expect(wroteOutsideReign).toBe(true);
-    const heard = zPoll.parse({ ...POLL, protocol: 1, server }).server;
-    expect(heard).toMatchObject({ health: UNKNOWN_HEALTH, wroteOutsideReign: false });
   });
 
   it.each([
@@ -241,6 +226,20 @@ describe("a reply", () => {
     "with junk in the field %s is refused, and the error names exactly that field",
     (path) => {
       expect(complaints(zReply, withField(REPLY, path, { junk: true }))).toEqual([path]);
+    },
+  );
+
+  // Spec: POLL-8
+  it("with advice that this agent does not know is accepted without it", () => {
+    for (const path of ["news", "peers.0.news"]) expect(zReply.parse(withField(REPLY, path, 1))).toEqual(REPLY);
+    expect(zReply.parse({ ...REPLY, jobs: { check: "1", news: "2" } }).jobs?.check).toBe("1");
+  });
+
+  it.each(["lease", "leaseEnded", "sync", "commands.0", "routes.0", "routes.0.target", "routes.1"])(
+    "with an unknown field in %s is refused",
+    (path) => {
+      const reply = { ...REPLY, commands: [COMMANDS.promote] };
+      expect(complaints(zReply, withField(reply, `${path}.news`, 1))).toEqual([path]);
     },
   );
 

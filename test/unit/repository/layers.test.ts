@@ -33,7 +33,7 @@ const LAYERS: [folder: string, layers: string][] = [
   ["", "selfhost/runtime|agent"],
   ["worker/", "rpc-result.ts  auth|webhooks  object  http  http/routes  index.ts  describe-api.ts|web"],
   ["worker/", "incidents  http"],
-  ["agent/", "os  process  engine  guardian  backup|connector  member  tools|main.ts"],
+  ["agent/", "os|migrations.ts  process  engine  guardian  backup|connector  member  tools|main.ts"],
   ["agent/", "os  config  guardian  backup|connector"],
   ["agent/", "config  member"],
   ["agent/engine/", "binlog|postgres  options.ts  registry.ts"],
@@ -42,7 +42,7 @@ const LAYERS: [folder: string, layers: string][] = [
   ["agent/engine/", "postgres|mariadb|mysql"],
   [
     "agent/engine/postgres/",
-    "options.ts  files  host  connection  wal  archive  server  probe  replication  config  rebuild  conditions.ts  check  upgrade|watcher.ts|configuration-source.ts  driver.ts",
+    "options.ts  files  host  connection  wal  archive  server  probe  replication  check/remedies.ts|check/hba.ts  config  rebuild  conditions.ts  check  upgrade|watcher.ts|configuration-source.ts  driver.ts",
   ],
 ];
 

@@ -357,6 +357,17 @@ describe("a state that an earlier version stored", () => {
     expect(upgradeState(whole)).toEqual(whole);
   });
 
+  it("gets the order of a major upgrade's job from its id, and a vacancy's withdrawn code replaced", () => {
+    const upgrade = { jobs: { db2: "link.18.41.db1" } };
+    const phase = { kind: "vacant", code: "failover-budget-spent" };
+    const state = upgradeState({ settings: {}, members: {}, identities: {}, commands: {}, phase, upgrade } as never);
+    expect(state.upgrade?.jobs).toEqual({
+      db2: { id: "link.18.41.db1", order: { job: "link", to: 18, primary: "db1" } },
+    });
+    expect(state.phase).toMatchObject({ code: "no-candidate" });
+    expect(upgradeState(state)).toEqual(state);
+  });
+
   // Spec: SWITCH-8
   it("gets the switch's target added to a pending command to block sessions, or loses that command if the switch is over", () => {
     const shut = { kind: "shut", id: "7-1", op: 7, epoch: 1, drainMs: 5_000, deadlineMs: 9_000 };

@@ -14,7 +14,7 @@ interface ProblemsProps {
 }
 
 export function Problems({ status, onAction }: ProblemsProps) {
-  const problems = (status.problems ?? []).toSorted((a, b) => rank(a) - rank(b));
+  const problems = status.problems.toSorted((a, b) => rank(a) - rank(b));
   if (problems.length === 0) return null;
   return (
     <section aria-labelledby="problems">
@@ -66,7 +66,7 @@ function describe({ code, severity, detail }: ProblemLine) {
 }
 
 /** One line on the other tabs that links to the critical problems. */
-export function CriticalLink({ status: { dataservice, problems = [] } }: { status: Status }) {
+export function CriticalLink({ status: { dataservice, problems } }: { status: Status }) {
   const { length } = problems.filter(isCritical);
   if (length === 0) return null;
   return (

@@ -146,13 +146,9 @@ export class ArchiveStore {
   }
 
   protected async *read(segment: Segment): AsyncGenerator<Buffer> {
-    const file = await this.#open(segment);
-    try {
-      const options = { end: segment.bytes - 1, highWaterMark: CHUNK_BYTES, autoClose: false };
-      yield* file.createReadStream(options) as AsyncIterable<Buffer>;
-    } finally {
-      await file.close();
-    }
+    await using file = await this.#open(segment);
+    const options = { end: segment.bytes - 1, highWaterMark: CHUNK_BYTES, autoClose: false };
+    yield* file.createReadStream(options) as AsyncIterable<Buffer>;
   }
 
   /**

@@ -16,6 +16,7 @@ import {
 import type { RecoveryDialect, ServerInstallation } from "./dialect.ts";
 import type { Job } from "../../../os/job.ts";
 import { type Option, selectNeededOptions } from "../../../engine/binlog/server/needed-options.ts";
+import { quoteOptionValue } from "../../../engine/binlog/connection/option-file.ts";
 
 const GROUP_SUFFIX = "-recovery";
 export const RECOVERY_GROUP = `[mysqld${GROUP_SUFFIX}]`;
@@ -83,6 +84,5 @@ export function loose(options: readonly Option[]): Option[] {
 }
 
 export function formatOptionGroup(name: string, options: readonly Option[]): string {
-  const escaped = (value: string) => value.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`);
-  return `[${name}]\n${options.map(([option, value]) => `${option} = "${escaped(value)}"\n`).join("")}`;
+  return `[${name}]\n${options.map(([option, value]) => `${option} = ${quoteOptionValue(value)}\n`).join("")}`;
 }

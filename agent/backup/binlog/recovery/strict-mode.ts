@@ -23,27 +23,23 @@ const STRICT = 0b11 << 21;
  * not in strict mode.
  */
 export async function clearStrictMode(job: Job, path: string, position: number): Promise<boolean> {
-  const file = await open(path, "r");
-  try {
-    const events = new BinlogEventReader(file);
-    await events.readFormatDescription();
-    let at = position;
-    let event = await events.readAt(at);
-    while (event && event.type !== QUERY && event.type !== QUERY_COMPRESSED) {
-      at += event.bytes.length;
-      event = await events.readAt(at);
-    }
-    const bytes = event?.bytes;
-    if (bytes?.[MODE_AT - 1] !== MODE_CODE || (bytes.readInt32LE(MODE_AT) & STRICT) === 0) return false;
-    const end = bytes.length - CHECKSUM_BYTES;
-    bytes.writeInt32LE(bytes.readInt32LE(MODE_AT) & ~STRICT, MODE_AT);
-    if (events.hasChecksums) bytes.writeUInt32LE(crc32(bytes.subarray(0, end)), end);
-    // A script patches the file, because only the server's account may write in its directory.
-    const script = 'printf %s "$3" | base64 -d | dd of="$1" bs=1 seek="$2" conv=notrunc status=none';
-    for (const from of [MODE_AT, end])
-      await runScript(job, script, [path, String(at + from), bytes.toString("base64", from, from + 4)]);
-    return true;
-  } finally {
-    await file.close();
+  await using file = await open(path, "r");
+  const events = new BinlogEventReader(file);
+  await events.readFormatDescription();
+  let at = position;
+  let event = await events.readAt(at);
+  while (event && event.type !== QUERY && event.type !== QUERY_COMPRESSED) {
+    at += event.bytes.length;
+    event = await events.readAt(at);
   }
+  const bytes = event?.bytes;
+  if (bytes?.[MODE_AT - 1] !== MODE_CODE || (bytes.readInt32LE(MODE_AT) & STRICT) === 0) return false;
+  const end = bytes.length - CHECKSUM_BYTES;
+  bytes.writeInt32LE(bytes.readInt32LE(MODE_AT) & ~STRICT, MODE_AT);
+  if (events.hasChecksums) bytes.writeUInt32LE(crc32(bytes.subarray(0, end)), end);
+  // A script patches the file, because only the server's account may write in its directory.
+  const script = 'printf %s "$3" | base64 -d | dd of="$1" bs=1 seek="$2" conv=notrunc status=none';
+  for (const from of [MODE_AT, end])
+    await runScript(job, script, [path, String(at + from), bytes.toString("base64", from, from + 4)]);
+  return true;
 }

@@ -4,7 +4,7 @@
  */
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import { BLOCK_TITLE, MANAGED_FILE_HEADER } from "../../config/configurer.ts";
-import { parseOptionLine } from "../connection/option-file.ts";
+import { parseOptionLine, quoteOptionValue } from "../connection/option-file.ts";
 import { ManagedOptionFile } from "./own-options.ts";
 import type { Change } from "../../../os/file-changes.ts";
 import type { ConfigContent } from "#shared/domain/messages.ts";
@@ -40,7 +40,7 @@ export function settingsToOptions({ settings }: ConfigContent): Option[] {
 }
 
 export function formatOptionLine([name, value]: Option): string {
-  return `${name} = "${value.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`)}"`;
+  return `${name} = ${quoteOptionValue(value)}`;
 }
 
 export function managedFile(configFile: string | null, host = { root: "" }): ManagedOptionFile {

@@ -120,27 +120,23 @@ export async function withTrial<T>(
     ...[`socket=${socketPath}`, `pid-file=${join(home, "pid")}`, `secure-file-priv=${home}`].map((each) => `--${each}`),
   ]);
   const own = { at: { socketPath }, user: "root", password: () => "" };
-  const connection = new ServerConnection(own);
-  try {
-    await scratch.waitUntilReady(exited, () =>
-      connection.query("SELECT 1", QUERY_TIMEOUT_MS).then(
-        () => true,
-        (error: Error) => (isServerError(error) ? refuseWith("login-fails", "the agent cannot log in")(error) : false),
-      ),
+  using connection = new ServerConnection(own);
+  await scratch.waitUntilReady(exited, () =>
+    connection.query("SELECT 1", QUERY_TIMEOUT_MS).then(
+      () => true,
+      (error: Error) => (isServerError(error) ? refuseWith("login-fails", "the agent cannot log in")(error) : false),
+    ),
+  );
+  const variables = await readGlobalVariables(connection);
+  await assertWithinLimits(own, setup);
+  await workAsApplication(connection, socketPath);
+  await streamAsReplica(own);
+  const isDynamic = (name: string) =>
+    connection.query(`SET GLOBAL ${variableSql(name)} = @@global.${variableSql(name)}`, QUERY_TIMEOUT_MS).then(
+      () => true,
+      (error: unknown) => getErrorCode(error) !== READ_ONLY_VARIABLE,
     );
-    const variables = await readGlobalVariables(connection);
-    await assertWithinLimits(own, setup);
-    await workAsApplication(connection, socketPath);
-    await streamAsReplica(own);
-    const isDynamic = (name: string) =>
-      connection.query(`SET GLOBAL ${variableSql(name)} = @@global.${variableSql(name)}`, QUERY_TIMEOUT_MS).then(
-        () => true,
-        (error: unknown) => getErrorCode(error) !== READ_ONLY_VARIABLE,
-      );
-    return await use({ variables, isDynamic });
-  } finally {
-    connection.discard();
-  }
+  return await use({ variables, isDynamic });
 }
 
 export function variableSql(name: string): string {
@@ -201,7 +197,7 @@ async function workAsApplication(administrator: ServerConnection, socketPath: st
 }
 
 async function streamAsReplica(target: ConnectionTarget): Promise<void> {
-  const connection = new ServerConnection(target);
+  using connection = new ServerConnection(target);
   try {
     await connection.query(
       "SET @master_binlog_checksum = @@global.binlog_checksum, @source_binlog_checksum = @@global.binlog_checksum",
@@ -209,7 +205,5 @@ async function streamAsReplica(target: ConnectionTarget): Promise<void> {
     await connection.requestBinlog({ file: "binlog.000001", position: 4, serverId: 2 }, QUERY_TIMEOUT_MS);
   } catch (error) {
     refuseWith("session-fails", "a replica cannot stream")(error as Error);
-  } finally {
-    connection.discard();
   }
 }

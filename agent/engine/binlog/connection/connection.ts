@@ -156,6 +156,10 @@ export class ServerConnection {
     if (connection === null) opening?.then((late) => late.destroy()).catch(() => {});
   }
 
+  [Symbol.dispose](): void {
+    this.discard();
+  }
+
   #reset(): void {
     this.#connection = null;
     this.#opening = null;
@@ -230,12 +234,8 @@ export async function withConnection<T>(
   target: ConnectionTarget,
   use: (connection: ServerConnection) => Promise<T>,
 ): Promise<T> {
-  const connection = new ServerConnection(target);
-  try {
-    return await use(connection);
-  } finally {
-    connection.discard();
-  }
+  using connection = new ServerConnection(target);
+  return await use(connection);
 }
 
 function abandonedError(): Error {

@@ -5,8 +5,9 @@
  *     password = secret
  *     ssl-ca = /etc/mysql/tls/ca.pem
  */
-import { readFileSync, readdirSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { join } from "node:path";
+import { readEditedFile } from "#shared/io/read-file.ts";
 
 /** Returns the empty string if the account has no password. */
 export function readPassword(file: string | null, account: string): string {
@@ -21,7 +22,7 @@ export function readPassword(file: string | null, account: string): string {
 export function readAccountOptions(file: string | null, account: string): Map<string, string> {
   // Only the agent reads this file, so it can be more lenient than the servers' tools: it accepts CR as a line end, and
   // `PASSWORD` in capitals.
-  const text = file === null ? "" : readFileSync(file, "utf8");
+  const text = file === null ? "" : readEditedFile(file);
   const options = parseGroup(text.includes("\n") ? text : text.replaceAll("\r", "\n"), account, 0);
   const normaliseName = (name: string) =>
     name
@@ -39,7 +40,7 @@ export function readAccountOptions(file: string | null, account: string): Map<st
  */
 export function readLiteralPassword(file: string | null, account: string): string {
   let [group, password] = ["", ""];
-  for (const line of file === null ? [] : readFileSync(file, "utf8").split("\n")) {
+  for (const line of file === null ? [] : readEditedFile(file).split("\n")) {
     group = /^\[(.+)\]$/.exec(line.trim())?.[1] ?? group;
     const value = /^password\s*=\s*(.*)$/.exec(line.trim())?.[1];
     if (value !== undefined && group === account) password = unquoted(value);
@@ -64,16 +65,14 @@ export type ParsedOption = [name: string, value: string | null];
  * be read.
  */
 export function readGroup(file: string, group: string | readonly string[], depth = 0): ParsedOption[] {
-  return parseGroup(readFileSync(file, "utf8"), group, depth);
+  return parseGroup(readEditedFile(file), group, depth);
 }
 
 function parseGroup(text: string, group: string | readonly string[], depth: number): ParsedOption[] {
   const names = new Set<unknown>([group].flat().map((name) => name.toLowerCase()));
   const options: ParsedOption[] = [];
   let isInGroup = false;
-  // Some editors begin a file with a byte order mark.
-  const lines = text.replace(/^\uFEFF/, "").split("\n");
-  for (const line of lines.map(trimmed)) {
+  for (const line of text.split("\n").map(trimmed)) {
     if (line.startsWith("!")) options.push(...(depth < MAX_INCLUDE_DEPTH ? readIncluded(line, group, depth + 1) : []));
     else if (line.startsWith("[")) isInGroup = names.has(/^\[(.*?)\s*]/.exec(line)?.[1]?.toLowerCase());
     else if (isInGroup && /^[^#;]/.test(line)) options.push(parseOptionLine(line));
@@ -110,6 +109,13 @@ export function parseOptionLine(line: string): ParsedOption {
     trimmed(text.slice(0, at)),
     value.replaceAll(/\\([bnrst"'\\])/g, (_, character: string) => ESCAPES[character] ?? character),
   ];
+}
+
+export function quoteOptionValue(value: string): string {
+  return `"${value
+    .replaceAll(/["\\]/g, String.raw`\$&`)
+    .replaceAll("\n", String.raw`\n`)
+    .replaceAll("\r", String.raw`\r`)}"`;
 }
 
 export function unquoted(value: string): string {

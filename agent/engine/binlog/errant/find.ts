@@ -180,20 +180,16 @@ async function readErrantTransactions(difference: GtidDifference, dataDirectory:
 }
 
 async function readTransactions(path: string, locations: readonly LocatedTransaction[]): Promise<ReadTransaction[]> {
-  const file = await open(path, "r");
-  try {
-    const events = new BinlogEventReader(file);
-    await events.readFormatDescription();
-    const read: ReadTransaction[] = [];
-    for (const location of locations) {
-      // The first four bytes of an event are its timestamp.
-      const wallMs = ((await events.readAt(location.from))?.bytes.readUInt32LE(0) ?? 0) * 1_000;
-      read.push({ gtid: location.gtid, wallMs, ...(await describeTransaction(events, location)) });
-    }
-    return read;
-  } finally {
-    await file.close();
+  await using file = await open(path, "r");
+  const events = new BinlogEventReader(file);
+  await events.readFormatDescription();
+  const read: ReadTransaction[] = [];
+  for (const location of locations) {
+    // The first four bytes of an event are its timestamp.
+    const wallMs = ((await events.readAt(location.from))?.bytes.readUInt32LE(0) ?? 0) * 1_000;
+    read.push({ gtid: location.gtid, wallMs, ...(await describeTransaction(events, location)) });
   }
+  return read;
 }
 
 async function listBinlogFiles(dataDirectory: string): Promise<string[]> {

@@ -30,13 +30,9 @@ export const IN_USE = 1;
  * use. Throws the system's error.
  */
 export async function isInUse(path: string): Promise<boolean> {
-  const file = await open(path, "r");
-  try {
-    const { buffer } = await file.read({ buffer: Buffer.alloc(MAGIC_BYTES + HEADER_BYTES), position: 0 });
-    return buffer[0] === ENCRYPTED || (buffer.readUInt16LE(MAGIC_BYTES + FLAGS_AT) & IN_USE) !== 0;
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  const { buffer } = await file.read({ buffer: Buffer.alloc(MAGIC_BYTES + HEADER_BYTES), position: 0 });
+  return buffer[0] === ENCRYPTED || (buffer.readUInt16LE(MAGIC_BYTES + FLAGS_AT) & IN_USE) !== 0;
 }
 
 export interface BinlogEvent {

@@ -55,7 +55,7 @@ async function tryLogin(
   findFault: (query: QueryFn) => Promise<ProblemReport | null>,
   describeRefusal: (message: string) => ProblemReport,
 ): Promise<ReachFinding> {
-  const connection = new ServerConnection(target);
+  using connection = new ServerConnection(target);
   try {
     const refusal = await findFault((sql) => connection.query(sql, ms));
     return { isReached: true, ...(refusal && { refusal }) };
@@ -68,7 +68,5 @@ async function tryLogin(
       ? !PASSING_ERRORS.has(getErrorCode(error))
       : isFileUnreadable || /certificate/i.test(message);
     return isRefused ? { isReached: true, refusal: describeRefusal(message) } : { isReached: isServerError(error) };
-  } finally {
-    connection.discard();
   }
 }

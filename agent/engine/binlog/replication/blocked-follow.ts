@@ -60,11 +60,7 @@ export class BlockedFollow {
   }
 
   async #isPrimaryStarved(upstream: Endpoint, k: number): Promise<boolean> {
-    const connection = this.#options.connectionTo(upstream);
-    try {
-      return isStarved(await readSemiSyncStatus((sql) => connection.query(sql, QUERY_TIMEOUT_MS)), k);
-    } finally {
-      connection.discard();
-    }
+    using connection = this.#options.connectionTo(upstream);
+    return isStarved(await readSemiSyncStatus((sql) => connection.query(sql, QUERY_TIMEOUT_MS)), k);
   }
 }

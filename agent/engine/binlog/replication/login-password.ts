@@ -75,7 +75,7 @@ export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boo
     const identified = isMysql
       ? `BY ${quoteString(toServerPassword(password))}`
       : `BY PASSWORD '${nativeHash(password)}'`;
-    return `ALTER USER ${found.map(({ host }) => `${DEFAULT_REPLICATION_USER}@${quoteString(columnText(host))} IDENTIFIED ${identified}`).join(", ")}`;
+    return `ALTER USER IF EXISTS ${found.map(({ host }) => `${DEFAULT_REPLICATION_USER}@${quoteString(columnText(host))} IDENTIFIED ${identified}`).join(", ")}`;
   };
   const remote = (at: Endpoint) => ({
     at,

@@ -45,15 +45,13 @@ export async function tryLogins(
 }
 
 async function tryLogin(target: ConnectionTarget, timeoutMs: number): Promise<Login> {
-  const connection = new ServerConnection(target);
+  using connection = new ServerConnection(target);
   try {
     await withTimeout(connection.connect(), timeoutMs, "the upstream");
     return { user: target.user, password: connection.password, trial: "accepted" };
   } catch (error) {
     const trial = LOGIN_REFUSED.has(getErrorCode(error)) ? "refused" : "unknown";
     return { user: target.user, password: target.password(), trial };
-  } finally {
-    connection.discard();
   }
 }
 

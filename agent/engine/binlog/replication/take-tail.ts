@@ -3,10 +3,10 @@
  * The tail overwrites a relay log file that is already applied, and the replica then applies it like any received
  * events. If the fetch is cancelled while MySQL applies the tail, the rest of it is lost. Spec: CHOOSE-10
  */
-import { closeSync, fsyncSync, openSync } from "node:fs";
+import { fsyncSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { parseLsn, type Position } from "#shared/domain/position.ts";
-import { writeAll } from "#shared/io/write-file.ts";
+import { writeAll, openFile } from "#shared/io/write-file.ts";
 import type { TailRange } from "../../engine.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import { listLogFiles } from "../log/files.ts";
@@ -113,11 +113,7 @@ async function rotateAndGetPreviousFile(control: Control, { rotate }: RelayLogAp
  * `applyReceived` checks.
  */
 function replaceContent(path: string, content: Buffer): void {
-  const file = openSync(path, "w");
-  try {
-    writeAll(file, content);
-    fsyncSync(file);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(path, "w");
+  writeAll(file.fd, content);
+  fsyncSync(file.fd);
 }

@@ -1,6 +1,6 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
 import type { TaskContext } from "../../driver.ts";
-import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
+import { chownSync, fstatSync, mkdirSync, readSync } from "node:fs";
 import { extname, join, resolve } from "node:path";
 import { Deadline } from "../../../os/deadline.ts";
 import { commandAs } from "../../../os/account.ts";
@@ -13,6 +13,7 @@ import { type BinlogOptions, getSocketPath } from "../options.ts";
 import { readDefaults } from "./defaults.ts";
 import { until } from "../../../os/wait.ts";
 import { runForOutput, startProcess } from "../../../os/programs.ts";
+import { openFile } from "#shared/io/write-file.ts";
 
 const POLL_EVERY_MS = 10;
 const LOG_TAIL_BYTES = 4_000;
@@ -80,27 +81,24 @@ async function startOnce(context: StartContext, program: Program): Promise<void>
   if (!isGone()) return awaitRunning();
   assertNotCancelled({ signal });
   program.beforeStart?.(options.dataDirectory);
-  const log = openSync(options.isJournal === true ? "/dev/null" : options.logFile, "a+", 0o600);
-  try {
-    const beforeBytes = fstatSync(log).size;
-    const child = spawnServer(options, { ...program, args: [...program.args, ...extraArgs] }, log);
-    const childState: { end: string | null } = { end: null };
-    const ended = (how: string) => {
-      childState.end = how;
-      context.onExit();
-    };
-    child.once("exit", (status, name) => ended(name ?? `exit status ${status}`));
-    child.once("error", (error) => ended(error.message));
-    child.unref();
-    await waitUntilResponding(context, () => childState.end).catch(async (error: unknown) => {
-      if (childState.end === null) throw error;
-      const output = options.isJournal === true ? await readJournalErrors(child.pid) : readLastErrors(log, beforeBytes);
-      const detail = output.includes("[ERROR]") ? output : (await readErrorLogFile(options, program)) || output;
-      throw new Refusal("exited", `${childState.end}: ${detail}`);
-    });
-  } finally {
-    closeSync(log);
-  }
+  using log = openFile(options.isJournal === true ? "/dev/null" : options.logFile, "a+", 0o600);
+  const beforeBytes = fstatSync(log.fd).size;
+  const child = spawnServer(options, { ...program, args: [...program.args, ...extraArgs] }, log.fd);
+  const childState: { end: string | null } = { end: null };
+  const ended = (how: string) => {
+    childState.end = how;
+    context.onExit();
+  };
+  child.once("exit", (status, name) => ended(name ?? `exit status ${status}`));
+  child.once("error", (error) => ended(error.message));
+  child.unref();
+  await waitUntilResponding(context, () => childState.end).catch(async (error: unknown) => {
+    if (childState.end === null) throw error;
+    const output =
+      options.isJournal === true ? await readJournalErrors(child.pid) : readLastErrors(log.fd, beforeBytes);
+    const detail = output.includes("[ERROR]") ? output : (await readErrorLogFile(options, program)) || output;
+    throw new Refusal("exited", `${childState.end}: ${detail}`);
+  });
 }
 
 /**
@@ -182,12 +180,8 @@ async function readErrorLogFile(options: BinlogOptions, program: Program): Promi
   try {
     const configured = (await readDefaults(options, new Deadline(DEFAULTS_MS), program.name)).get("log-error") ?? "";
     const path = resolve(options.dataDirectory, extname(configured) === "" ? `${configured}.err` : configured);
-    const log = openSync(path, "r");
-    try {
-      return `${readLastErrors(log, 0)} (${path})`;
-    } finally {
-      closeSync(log);
-    }
+    using log = openFile(path, "r");
+    return `${readLastErrors(log.fd, 0)} (${path})`;
   } catch {
     return "";
   }

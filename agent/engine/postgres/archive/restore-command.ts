@@ -10,11 +10,11 @@
  * SIGUSR1 it abandons a running command. Only the server process has this setting; the operator's files keep the
  * original. Spec: FREEZE-2, CHOOSE-8
  */
-import { closeSync, constants, existsSync, openSync, rmSync, statSync } from "node:fs";
+import { constants, existsSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { syncDirectory } from "#shared/io/write-file.ts";
+import { syncDirectory, openFile } from "#shared/io/write-file.ts";
 import { chownToDirectoryOwner } from "../../../os/files.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { listPids, isAlive, signal, readParentPid } from "../../../os/processes.ts";
@@ -73,12 +73,8 @@ export function markArchiveBlocked(dataDirectory: string): void {
  * symbolic link is not followed, because root would then change the owner of the link's target.
  */
 export function createEmptyFile(path: string, dataDirectory: string): void {
-  const file = openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW, 0o600);
-  try {
-    chownToDirectoryOwner(file, dataDirectory);
-  } finally {
-    closeSync(file);
-  }
+  using file = openFile(path, constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW, 0o600);
+  chownToDirectoryOwner(file.fd, dataDirectory);
 }
 
 export function isArchiveBlocked(dataDirectory: string): boolean {

@@ -43,10 +43,6 @@ export async function readValidSegmentHeader(path: string): Promise<SegmentHeade
 }
 
 export async function withFile<T>(path: string, use: (file: FileHandle) => Promise<T>): Promise<T> {
-  const file = await open(path, "r");
-  try {
-    return await use(file);
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  return await use(file);
 }

@@ -185,12 +185,8 @@ export class PostgresConfigurer implements Configurer {
   }
 
   async #withSession<T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> {
-    const connection = new ServerConnection(this.#target);
-    try {
-      return await use(connection);
-    } finally {
-      connection.discard();
-    }
+    using connection = new ServerConnection(this.#target);
+    return await use(connection);
   }
 }
 

@@ -202,18 +202,14 @@ async function testSessions(agent: ConnectionTarget, application: ConnectionTarg
     ["a replica", { ...agent, replication: "true" }, ["IDENTIFY_SYSTEM", "CREATE_REPLICATION_SLOT tried PHYSICAL"]],
   ];
   for (const [who, target, statements] of sessions) {
-    const connection = new ServerConnection(target);
+    using connection = new ServerConnection(target);
     const failure = (code: TaskCode, what: string) => (error: Error) => {
       throw new Refusal(code, `with it ${who} ${what}: ${error.message}`);
     };
-    try {
-      await withTimeout(connection.connect(), CONFIG_QUERY_TIMEOUT_MS, "the login").catch(
-        failure("login-fails", "cannot log in"),
-      );
-      for (const sql of statements)
-        await connection.queryWithin(sql, CONFIG_QUERY_TIMEOUT_MS).catch(failure("session-fails", "cannot work"));
-    } finally {
-      connection.discard();
-    }
+    await withTimeout(connection.connect(), CONFIG_QUERY_TIMEOUT_MS, "the login").catch(
+      failure("login-fails", "cannot log in"),
+    );
+    for (const sql of statements)
+      await connection.queryWithin(sql, CONFIG_QUERY_TIMEOUT_MS).catch(failure("session-fails", "cannot work"));
   }
 }

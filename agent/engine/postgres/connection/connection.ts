@@ -224,6 +224,10 @@ export class ServerConnection {
     current?.socket.destroy();
   }
 
+  [Symbol.dispose](): void {
+    this.discard();
+  }
+
   /** Like `discard`, but the session says goodbye first. With TLS the server would otherwise log a lost connection. */
   logOut(): void {
     const current = this.#current;

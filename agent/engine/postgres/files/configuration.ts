@@ -15,6 +15,7 @@ import { join } from "node:path";
 import { existsSync, statSync } from "node:fs";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { writeDurably } from "../../../os/files.ts";
+import { migrate } from "../../../migrations.ts";
 
 export const SETTINGS_FILE = "postgresql.auto.conf";
 /**
@@ -110,8 +111,7 @@ export function renderSettings(settings: Setting[]): string {
 
 /** Returns the settings in `before` with Interrex's settings applied on top. Spec: OPEN-5, FREEZE-3 */
 export function applyManagedSettings(before: Setting[], source: WalSource): Setting[] {
-  const settings = toMap(before);
-  removeLegacySettings(settings);
+  const settings = migrate("settings", toMap(before));
   for (const [name, value] of Object.entries(FIXED_SETTINGS)) settings.set(name, value);
   switch (source.kind) {
     case "unchanged":
@@ -135,15 +135,6 @@ export function applyManagedSettings(before: Setting[], source: WalSource): Sett
       break;
   }
   return toList(settings);
-}
-
-/**
- * Removes the `wal_sender_timeout` that the first version of Interrex wrote. In a file from a later version, the value
- * is the operator's.
- */
-function removeLegacySettings(settings: Map<string, string>): void {
-  const isFirstVersion = settings.has("restart_after_crash") && !settings.has("interrex.settings");
-  if (isFirstVersion && settings.get("wal_sender_timeout") === "5s") settings.delete("wal_sender_timeout");
 }
 
 function hideRestoreCommand(settings: Map<string, string>): void {

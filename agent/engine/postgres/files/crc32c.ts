@@ -1,7 +1,5 @@
-/** CRC-32C, the checksum of PostgreSQL's files. */
-import castagnoli from "crc-32/crc32c.js";
+/** CRC-32C, the checksum of PostgreSQL's files. Node has it, but `@types/node` does not declare it. */
+import zlib from "node:zlib";
 
-/** Returns the unsigned checksum of `bytes`. To continue a checksum, pass that of the preceding bytes as `previous`. */
-export function crc32c(bytes: Uint8Array, previous = 0): number {
-  return castagnoli.buf(bytes, previous) >>> 0;
-}
+/** To continue a checksum, pass that of the preceding bytes as the second argument. */
+export const { crc32c } = zlib as typeof zlib & { crc32c: typeof zlib.crc32 };

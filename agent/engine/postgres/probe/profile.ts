@@ -47,51 +47,47 @@ export async function readProfile(
   target: ConnectionTarget,
   { options, major, ms }: { options: PostgresOptions; major: number | null; ms: number },
 ): Promise<RawProfile> {
-  const connection = new ServerConnection({ ...target, options: () => withoutTimeouts(major) });
+  using connection = new ServerConnection({ ...target, options: () => withoutTimeouts(major) });
   const deadline = new Deadline(ms);
   const query: QueryFn = (sql) => connection.queryWithin(sql, deadline.remainingMs);
   const queryDatabase = (database: string, sql: string, timeoutMs: number): Promise<Row[]> =>
     database === target.database
       ? connection.queryWithin(sql, timeoutMs)
       : new ServerConnection({ ...target, database }).queryOnce(sql, timeoutMs);
-  try {
-    await query(sessionStatements());
-    const settings = await query(SETTINGS_SQL);
-    const all = new Map(settings.map((row) => [String(row["name"]), formatSettingValue(row)]));
-    const rules = await query(RULES_SQL);
-    const doubt = await whyNotInForce(query, rules, [all.get("hba_file"), all.get("ident_file")]);
-    const available = await query(EXTENSIONS_SQL);
-    const isBefore15 = Number(all.get("server_version_num")) < 150_000;
-    const { icu, databases } = await readCollations(query, isBefore15);
-    const collations = COLLATION_WATCHES.get(options) ?? new CollationWatch();
-    COLLATION_WATCHES.set(options, collations);
-    const identLines = await readIdentLines(query, isBefore15);
-    const used = await collations.read(databases, queryDatabase, deadline.remainingMs);
-    return {
-      engine: "postgres",
-      version: all.get("server_version_num") ?? "",
-      values: new Map([
-        ...[...all].filter(([name]) => isCompared(name, all)),
-        // Only the presence of a CA file is compared. Without one, no client can log in with a certificate.
-        ...(all.get("ssl") === "on" ? [["ssl_ca_file", all.get("ssl_ca_file") && "(a file)"] as [string, string]] : []),
-        ...describeExtensions(available, collations.extensions),
-        ...identLines.map((line): [string, string] => [`ident:${line}`, ""]),
-        ["library:icu", icu],
-        ...databases.flatMap(({ defaultCollation: { locale, actual } }): [string, string][] =>
-          PLAIN_LOCALE.test(locale) ? [] : [[`collation:${locale}`, actual]],
-        ),
-        ...(doubt === null ? [] : [["pg_hba.conf", doubt] as [string, string]]),
-      ]),
-      chosen: settings.flatMap((row) => (row["value"] === row["boot_val"] ? [] : [String(row["name"])])),
-      needed: [],
-      rules: rules
-        .filter((row) => row["error"] === null)
-        .flatMap((row) => withoutAgentLogins(parseLoginRule(row), options)),
-      collations: used,
-    };
-  } finally {
-    connection.discard();
-  }
+  await query(sessionStatements());
+  const settings = await query(SETTINGS_SQL);
+  const all = new Map(settings.map((row) => [String(row["name"]), formatSettingValue(row)]));
+  const rules = await query(RULES_SQL);
+  const doubt = await whyNotInForce(query, rules, [all.get("hba_file"), all.get("ident_file")]);
+  const available = await query(EXTENSIONS_SQL);
+  const isBefore15 = Number(all.get("server_version_num")) < 150_000;
+  const { icu, databases } = await readCollations(query, isBefore15);
+  const collations = COLLATION_WATCHES.get(options) ?? new CollationWatch();
+  COLLATION_WATCHES.set(options, collations);
+  const identLines = await readIdentLines(query, isBefore15);
+  const used = await collations.read(databases, queryDatabase, deadline.remainingMs);
+  return {
+    engine: "postgres",
+    version: all.get("server_version_num") ?? "",
+    values: new Map([
+      ...[...all].filter(([name]) => isCompared(name, all)),
+      // Only the presence of a CA file is compared. Without one, no client can log in with a certificate.
+      ...(all.get("ssl") === "on" ? [["ssl_ca_file", all.get("ssl_ca_file") && "(a file)"] as [string, string]] : []),
+      ...describeExtensions(available, collations.extensions),
+      ...identLines.map((line): [string, string] => [`ident:${line}`, ""]),
+      ["library:icu", icu],
+      ...databases.flatMap(({ defaultCollation: { locale, actual } }): [string, string][] =>
+        PLAIN_LOCALE.test(locale) ? [] : [[`collation:${locale}`, actual]],
+      ),
+      ...(doubt === null ? [] : [["pg_hba.conf", doubt] as [string, string]]),
+    ]),
+    chosen: settings.flatMap((row) => (row["value"] === row["boot_val"] ? [] : [String(row["name"])])),
+    needed: [],
+    rules: rules
+      .filter((row) => row["error"] === null)
+      .flatMap((row) => withoutAgentLogins(parseLoginRule(row), options)),
+    collations: used,
+  };
 }
 
 /**

@@ -47,6 +47,7 @@ import type { Control } from "../connection/control.ts";
 import { measureDirectory } from "../../../os/files.ts";
 import type { Restore } from "../../restore.ts";
 import type { ProblemWithRemedy } from "../../requirements.ts";
+import { listPids } from "../../../os/processes.ts";
 
 const FAILED = "clone-failed";
 
@@ -186,9 +187,9 @@ async function removeAbandonedCopies(data: string): Promise<void> {
 
 /** Kills the processes that still write into a copy. A clone command outlives an agent that was killed. */
 function killCopyProcesses(fresh: string): void {
-  for (const pid of readdirSync("/proc").filter((name) => /^\d+$/.test(name))) {
+  for (const pid of listPids()) {
     try {
-      if (readlinkSync(`/proc/${pid}/cwd`) === realpathSync(fresh)) process.kill(Number(pid), "SIGKILL");
+      if (readlinkSync(`/proc/${pid}/cwd`) === realpathSync(fresh)) process.kill(pid, "SIGKILL");
     } catch {
       // The process has exited, or belongs to another user.
     }

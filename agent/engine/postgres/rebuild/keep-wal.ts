@@ -141,14 +141,10 @@ async function selectSegments({ dataDirectory, keepDirectory, fork, end }: LogTo
 }
 
 async function readHead(path: string): Promise<SegmentHeader | null> {
-  const file = await open(path, "r");
-  try {
-    const buffer = Buffer.alloc(SEGMENT_HEADER_BYTES);
-    const { bytesRead } = await file.read(buffer, 0, SEGMENT_HEADER_BYTES, 0);
-    return parseSegmentHeader(buffer.subarray(0, bytesRead));
-  } finally {
-    await file.close();
-  }
+  await using file = await open(path, "r");
+  const buffer = Buffer.alloc(SEGMENT_HEADER_BYTES);
+  const { bytesRead } = await file.read(buffer, 0, SEGMENT_HEADER_BYTES, 0);
+  return parseSegmentHeader(buffer.subarray(0, bytesRead));
 }
 
 async function copyAll(
@@ -190,21 +186,17 @@ async function listRecords(
   for (const timeline of new Set(complete.map((segment) => segment.timeline))) {
     const first = complete.find((segment) => segment.timeline === timeline);
     const begin = first && first.number > (complete[0]?.number ?? 0n) ? segmentStartLsn(first, segmentBytes) : fork.lsn;
-    const listing = await open(join(directory, `records-of-timeline-${timeline}.txt`), "wx", 0o600);
-    try {
-      const args = ["--path", join(directory, "wal"), "--timeline", String(timeline), "--start", begin];
-      await runProgram({
-        path,
-        args: [...args, "--limit", String(LISTED_RECORDS)],
-        owner: { dataDirectory, runAs: null },
-        workingDirectory: directory,
-        stdout: listing.fd,
-        deadline: new Deadline(Math.min(LISTING_TIMEOUT_MS, deadline.remainingMs)),
-      });
-      await listing.sync();
-    } finally {
-      await listing.close();
-    }
+    await using listing = await open(join(directory, `records-of-timeline-${timeline}.txt`), "wx", 0o600);
+    const args = ["--path", join(directory, "wal"), "--timeline", String(timeline), "--start", begin];
+    await runProgram({
+      path,
+      args: [...args, "--limit", String(LISTED_RECORDS)],
+      owner: { dataDirectory, runAs: null },
+      workingDirectory: directory,
+      stdout: listing.fd,
+      deadline: new Deadline(Math.min(LISTING_TIMEOUT_MS, deadline.remainingMs)),
+    });
+    await listing.sync();
   }
 }
 

@@ -76,7 +76,7 @@ export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): st
  */
 export async function prepareSource(upstream: Endpoint, options: PostgresOptions, deadline: Deadline): Promise<void> {
   const { replicationUser: user, database } = options;
-  const connection = createSourceConnection(upstream, options, "rewind");
+  using connection = createSourceConnection(upstream, options, "rewind");
   try {
     const [source] = await query(connection, SOURCE_SQL, Math.min(QUERY_TIMEOUT_MS, deadline.remainingMs));
     if (source?.["in_recovery"] !== false) throw impossible(`${formatEndpoint(upstream)} is no primary`);
@@ -86,8 +86,6 @@ export async function prepareSource(upstream: Endpoint, options: PostgresOptions
     if (error instanceof Refusal) throw error;
     const remedy = `role ${user} must be let into database ${database} there`;
     throw impossible(`${formatEndpoint(upstream)}: ${getErrorCode(error)} ${(error as Error).message}: ${remedy}`);
-  } finally {
-    connection.discard();
   }
 }
 
@@ -97,22 +95,18 @@ export async function listSource(
   options: PostgresOptions,
   deadline: Deadline,
 ): Promise<SourceFiles> {
-  const connection = createSourceConnection(upstream, options, "rewind");
-  try {
-    const [end] = await query(connection, END_SQL, QUERY_TIMEOUT_MS);
-    const timeline = Number.parseInt(String(end?.["timeline"]), 16);
-    const historySql = `SELECT encode(pg_read_binary_file('pg_wal/${historyFile(timeline)}'), 'escape') AS text`;
-    const [history] = timeline === 1 ? [] : await query(connection, historySql, QUERY_TIMEOUT_MS);
-    const files = await query(connection, FILES_SQL, deadline.remainingMs);
-    return {
-      timeline,
-      lsn: String(end?.["lsn"]),
-      history: parseHistory(String(history?.["text"])),
-      sizes: new Map(files.map((row) => [String(row["path"]), Number(row["size"])])),
-    };
-  } finally {
-    connection.discard();
-  }
+  using connection = createSourceConnection(upstream, options, "rewind");
+  const [end] = await query(connection, END_SQL, QUERY_TIMEOUT_MS);
+  const timeline = Number.parseInt(String(end?.["timeline"]), 16);
+  const historySql = `SELECT encode(pg_read_binary_file('pg_wal/${historyFile(timeline)}'), 'escape') AS text`;
+  const [history] = timeline === 1 ? [] : await query(connection, historySql, QUERY_TIMEOUT_MS);
+  const files = await query(connection, FILES_SQL, deadline.remainingMs);
+  return {
+    timeline,
+    lsn: String(end?.["lsn"]),
+    history: parseHistory(String(history?.["text"])),
+    sizes: new Map(files.map((row) => [String(row["path"]), Number(row["size"])])),
+  };
 }
 
 /**
@@ -123,15 +117,13 @@ export async function readSourceTablespaces(
   upstream: Endpoint,
   options: PostgresOptions,
 ): Promise<Map<string, string>> {
-  const connection = createSourceConnection(upstream, options, "clone");
+  using connection = createSourceConnection(upstream, options, "clone");
   try {
     const sql = "SELECT oid::text, pg_tablespace_location(oid) AS location FROM pg_tablespace";
     const rows = await query(connection, sql, QUERY_TIMEOUT_MS);
     return new Map(rows.map((row) => [String(row["oid"]), String(row["location"])]));
   } catch {
     return new Map();
-  } finally {
-    connection.discard();
   }
 }
 
@@ -149,7 +141,7 @@ export async function readSourceTimeline(upstream: Endpoint, options: PostgresOp
 
 /** Returns the end of the source's WAL with its timeline history, or null if a query fails. */
 export async function readSourcePosition(upstream: Endpoint, options: PostgresOptions): Promise<Position | null> {
-  const connection = createSourceConnection(upstream, options, "check", {
+  using connection = createSourceConnection(upstream, options, "check", {
     database: "replication",
     replication: "true",
   });
@@ -163,8 +155,6 @@ export async function readSourcePosition(upstream: Endpoint, options: PostgresOp
     return { engine: "postgres", systemId: String(identity[0]?.["systemid"]), ...end, history };
   } catch {
     return null;
-  } finally {
-    connection.discard();
   }
 }
 

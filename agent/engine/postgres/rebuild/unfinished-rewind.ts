@@ -16,6 +16,7 @@ import { listPids, isAlive, signal } from "../../../os/processes.ts";
 import { waitFor } from "../../refusal.ts";
 import { restoreConfiguration } from "./files.ts";
 import { savedConfigurationPath } from "./keep-wal.ts";
+import { migrate } from "../../../migrations.ts";
 
 const MARKER = "rewind-begun";
 /**
@@ -58,10 +59,8 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
   if (!hasControlFile(dataDirectory)) {
     const newest = kept.findLast((path) => existsSync(savedConfigurationPath(path)));
     if (newest === undefined) return null;
-    const has = (name: string): boolean => existsSync(join(newest, name));
-    // A rewind started by a version before 0.6.0 has no UNREPAIRED file. RESTORED then shows that a later version found
-    // it unfinished.
-    return has(MARKER) && (has(UNREPAIRED) || has(RESTORED)) ? newest : null;
+    const files = migrate("rewind", new Set(readdirSync(newest)));
+    return files.has(MARKER) && files.has(UNREPAIRED) ? newest : null;
   }
   const identity = readControlFileIdentity(dataDirectory);
   return kept.find((path) => readIfExists(join(path, MARKER)) === identity) ?? null;

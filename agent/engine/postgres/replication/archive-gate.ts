@@ -97,7 +97,7 @@ export class ArchiveGate {
   async #mayOpen({ position, receiver }: Observation, upstream: Endpoint): Promise<boolean> {
     const { dataDirectory, connect } = this.#deps;
     if (!position) return false;
-    const connection = connect(upstream);
+    using connection = connect(upstream);
     try {
       if (!receiver.streaming) {
         const tried = connection.tryStream(buildStartReplication(dataDirectory, position), REJECTION_WAIT_MS);
@@ -110,8 +110,6 @@ export class ArchiveGate {
       return end?.timeline === position.timeline;
     } catch (error) {
       return getErrorCode(error) === SEGMENT_REMOVED;
-    } finally {
-      connection.discard();
     }
   }
 }

@@ -8,11 +8,11 @@
  * `restore_command` is not used for this. It needs whole segments and a shell for each, and would leave a setting
  * behind that must be removed even after a crash. A freeze also requires that no such command is set. Spec: CHOOSE-10
  */
-import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, renameSync } from "node:fs";
+import { existsSync, fsyncSync, ftruncateSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { parseLsn, formatLsn, type Lsn, type Position } from "#shared/domain/position.ts";
-import { syncDirectory, writeAll } from "#shared/io/write-file.ts";
+import { syncDirectory, writeAll, openFile } from "#shared/io/write-file.ts";
 import { chownToDirectoryOwner } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
 import { suspendReplayDelay } from "../files/configuration.ts";
@@ -152,17 +152,13 @@ function writePart(
   flags: "r+" | "w",
   { offset, part, segmentBytes }: { offset: number; part: Buffer; segmentBytes?: number },
 ): void {
-  const fd = openSync(path, flags, 0o600);
-  try {
-    if (segmentBytes !== undefined) {
-      chownToDirectoryOwner(fd, join(path, ".."));
-      ftruncateSync(fd, segmentBytes);
-    }
-    writeAll(fd, part, offset);
-    fsyncSync(fd);
-  } finally {
-    closeSync(fd);
+  using file = openFile(path, flags, 0o600);
+  if (segmentBytes !== undefined) {
+    chownToDirectoryOwner(file.fd, join(path, ".."));
+    ftruncateSync(file.fd, segmentBytes);
   }
+  writeAll(file.fd, part, offset);
+  fsyncSync(file.fd);
 }
 
 /**

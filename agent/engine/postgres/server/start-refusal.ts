@@ -66,7 +66,7 @@ export class StartWatch {
   update(report: ServerReport): ProblemReport | null {
     try {
       const isPrimary = report.state === "running" && report.writable;
-      // Earlier versions of the agent adopted servers without removing `recovery.signal`.
+      // A primary may have a `recovery.signal` from before its adoption, which would keep it from starting again.
       if (isPrimary && this.#wasPrimary.isExpired) removeRecoverySignal(this.#options.dataDirectory);
       if (isPrimary) this.#wasPrimary = new Deadline(RECENTLY_PRIMARY_MS);
       // The label is also recorded just after the primary has died, because a backup may have begun between the last

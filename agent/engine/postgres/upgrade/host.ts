@@ -1,10 +1,10 @@
 /** What the jobs of an upgrade share: running PostgreSQL's programs, and making and ending things of the server's account. */
-import { chmodSync, chownSync, existsSync, mkdirSync, readdirSync, readlinkSync, realpathSync } from "node:fs";
+import { chmodSync, chownSync, existsSync, mkdirSync, readlinkSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Writable } from "node:stream";
 import type { ServerConfig } from "../../../config/config.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { signal as send } from "../../../os/processes.ts";
+import { signal as send, listPids } from "../../../os/processes.ts";
 import { formatLastOutput } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
 import { runProgram } from "../host/programs.ts";
@@ -72,7 +72,7 @@ export function makeOwnDirectory(host: UpgradeHost, path: string, mode = 0o700):
 /** Ends whatever runs in these directories. The servers of `pg_upgrade` outlive it, and it outlives a killed agent. */
 export async function killProcessesIn(directories: string[]): Promise<void> {
   const paths = directories.filter((each) => existsSync(each)).map((each) => `${realpathSync(each)}/`);
-  const findProgram = (pid: string): string | undefined => {
+  const findProgram = (pid: number): string | undefined => {
     try {
       const isInside = paths.some((path) => `${readlinkSync(`/proc/${pid}/cwd`)}/`.startsWith(path));
       return isInside ? PROGRAMS.exec(readlinkSync(`/proc/${pid}/exe`))?.[1] : undefined;
@@ -81,9 +81,9 @@ export async function killProcessesIn(directories: string[]): Promise<void> {
     }
   };
   const isQuiet = await until({ everyMs: 20, deadline: new Deadline(KILL_TIMEOUT_MS) }, () => {
-    const found = readdirSync("/proc").filter((name) => /^\d+$/.test(name) && findProgram(name) !== undefined);
+    const found = listPids().filter((pid) => findProgram(pid) !== undefined);
     // SIGQUIT causes an immediate shutdown, which still frees the shared memory.
-    for (const pid of found) send(Number(pid), findProgram(pid) === "postgres" ? "SIGQUIT" : "SIGKILL");
+    for (const pid of found) send(pid, findProgram(pid) === "postgres" ? "SIGQUIT" : "SIGKILL");
     return found.length === 0;
   });
   if (!isQuiet) throw refuse(`processes in ${directories.join(" or ")} do not end`);

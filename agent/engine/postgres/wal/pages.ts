@@ -65,6 +65,10 @@ export class LogPages {
     this.#last = null;
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   /**
    * Returns the page that begins at `address`, or null if it was never written, or belongs to another position, another
    * cluster or a later timeline.
@@ -174,11 +178,7 @@ function readHeader(path: string): (SegmentHeader & { magic: number; pageBytes: 
 
 /** Returns null, without calling `work`, if the timeline has no segment. */
 export function withPages<T>(dataDirectory: string, timeline: number, work: (pages: LogPages) => T): T | null {
-  const pages = LogPages.open(dataDirectory, timeline);
+  using pages = LogPages.open(dataDirectory, timeline);
   if (!pages) return null;
-  try {
-    return work(pages);
-  } finally {
-    pages.close();
-  }
+  return work(pages);
 }

@@ -11,7 +11,7 @@ import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { readHostFacts } from "../../../engine/configuration.ts";
 import { managedChanges } from "../../../engine/binlog/config/files.ts";
-import type { ParsedOption } from "../../../engine/binlog/connection/option-file.ts";
+import { type ParsedOption, quoteOptionValue } from "../../../engine/binlog/connection/option-file.ts";
 import { isList, readServerOptionFiles, splitOffOptions } from "../../../engine/binlog/server/option-files.ts";
 import { queryGlobalVariables } from "./administrator.ts";
 import type { SetupDialect, GlobalVariables } from "./dialect.ts";
@@ -148,8 +148,7 @@ function selectChangedOptions(wanted: readonly ParsedOption[], inFiles: readonly
 }
 
 function formatLooseOption([name, value]: ParsedOption): string {
-  const escaped = value?.replaceAll(/["\\]/g, "\\$&").replaceAll("\n", "\\n").replaceAll("\r", "\\r");
-  const text = escaped === undefined ? "" : ` = ${/^[\w.,:+/-]+$/.test(escaped) ? escaped : `"${escaped}"`}`;
+  const text = value === null ? "" : ` = ${/^[\w.,:+/-]+$/.test(value) ? value : quoteOptionValue(value)}`;
   return `loose-${toVariableName(name)}${text}`;
 }
 

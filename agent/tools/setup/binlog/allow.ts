@@ -31,7 +31,8 @@ export async function planAllow(
   const [own, wanted] = [await findOwnAccounts(facts, user), listHosts(allow)];
   const format = (hosts: string[]): string => hosts.map((host) => quotedName({ user, host })).join(", ");
   const added = wanted.filter((host) => !own.some((row) => row.host === host));
-  const dropped = own.map(({ host }) => host).filter((host) => !wanted.includes(host));
+  // The model stays beside `%`. Without it, nobody would keep its copies alike on all members.
+  const dropped = own.map(({ host }) => host).filter((host) => host !== MODEL_HOST && !wanted.includes(host));
   const [first] = own;
   if (!first || added.length + dropped.length === 0) return [];
   if (columnText(first["requires"]) !== "")

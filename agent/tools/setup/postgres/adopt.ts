@@ -2,7 +2,7 @@
  * Copies the primary's `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf` to a joining host, except for host-specific
  * settings.
  */
-import { chownSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { chownSync, existsSync, mkdtempDisposableSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, isAbsolute, join } from "node:path";
 import { isCommonSetting, settingKind } from "#shared/domain/host-settings.ts";
@@ -296,12 +296,9 @@ async function withStagedFiles<T>(
   files: AdoptedFiles,
   use: (directory: string) => T | Promise<T>,
 ): Promise<T> {
-  const directory = mkdtempSync(join(tmpdir(), "interrex-setup-"));
-  try {
-    putFiles(directory, files, facts.account);
-    chownSync(directory, facts.account.uid, facts.account.gid);
-    return await use(directory);
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
+  using temporary = mkdtempDisposableSync(join(tmpdir(), "interrex-setup-"));
+  const directory = temporary.path;
+  putFiles(directory, files, facts.account);
+  chownSync(directory, facts.account.uid, facts.account.gid);
+  return await use(directory);
 }

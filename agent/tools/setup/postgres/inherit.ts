@@ -60,9 +60,8 @@ function promotionTasks(host: Host, { server: { dataDirectory }, facts }: FoundS
     const setting = neverPromotedBy(text);
     if (setting === null) continue;
     const why = `${setting} in ${path} keeps this server from being promoted, and Interrex would promote it`;
-    // Only advise, and do not throw, in two cases: the primary cannot be set to never-primary, and a coordinator of an
-    // earlier version does not say whether a member has that setting.
-    if (facts.role === "primary" || view.isNeverPrimary === undefined)
+    // The primary cannot be set to never-primary, so it only gets advice.
+    if (facts.role === "primary")
       return [{ why: `${why}. While it is a replica, run`, lines: [command], isAdvice: true }];
     throw new SetupError([
       `${why}. Nothing was changed.`,

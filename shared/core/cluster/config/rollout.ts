@@ -17,7 +17,6 @@ import { joinWithAnd } from "../../../domain/problems/declare.ts";
 import { beginOperation, nextOp, type StepContext } from "../state/context.ts";
 import { isReignChanging, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../members/datasources.ts";
 import { parseNonceCounter } from "../identity/duplicate-agents.ts";
-import { beginRestart } from "../operations/recovery.ts";
 import { yieldToOperator, isKeptOut } from "../operations/rejoin.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
 import { isWaitingForDelay } from "../members/replication.ts";
@@ -42,6 +41,7 @@ import {
   emitConfigEvent,
 } from "./steps.ts";
 import type { ConfigOutcome } from "../../../domain/messages.ts";
+import { beginRestart } from "../operations/recovery-plan.ts";
 
 type Restarting = Extract<ConfigStep, { kind: "restarting" }>;
 

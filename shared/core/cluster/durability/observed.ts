@@ -15,6 +15,7 @@ import type { ClusterState, DurableState, LiveHost, PhaseOf, SyncGap } from "../
 import { findOwnEpoch } from "../state/voucher.ts";
 import { membersLackingUnlogged } from "../members/unlogged.ts";
 import { listCaughtUpMembers } from "./sync-sets.ts";
+import { lastPrimary } from "../members/sites.ts";
 
 /**
  * An unresponsive primary is reported only if it stayed so for this long, because a dying server is also unresponsive
@@ -120,7 +121,7 @@ export function recordRepairs(ctx: StepContext, { host: member, startCount, serv
   const reports = [...server.health.troubles, ...(repairs as ProblemReport[])];
   if (!reports.some(breaksDurability) || phase.kind === "founding") return;
   // A primary that was cut off reports its gap only after its reign has ended, or even after the election.
-  if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return recordLateGap(ctx, member);
+  if (member !== lastPrimary(ctx)) return recordLateGap(ctx, member);
   if (durability !== "sync") return;
   for (const kind of GAP_KINDS) {
     const [cause, gap] = [findCause(reports, kind), ctx.durable[kind]];

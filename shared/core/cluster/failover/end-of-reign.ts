@@ -12,7 +12,6 @@ import { mustInquire } from "./inquiry.ts";
 import { effectiveProof } from "../lease/promises.ts";
 import { listBootingMembers } from "./outage.ts";
 import type { AbortCode, FailoverCause } from "../state/events.ts";
-import { abandonRecovery } from "../operations/recovery.ts";
 import { mayBeBusyWithSwitch } from "../operations/undo-switch.ts";
 import type { EndProof } from "../state/state.ts";
 import { dropUnopenedSets } from "../durability/sync-sets.ts";
@@ -27,6 +26,7 @@ import {
   setPhase,
   setStep,
 } from "../state/context.ts";
+import { abandonRecovery } from "../operations/recovery-plan.ts";
 
 /**
  * Tells a running primary to fence itself, and stops extending its lease. The phase `deposing` then waits for the

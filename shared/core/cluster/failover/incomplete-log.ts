@@ -6,6 +6,7 @@ import type { Poll, ProblemReport } from "../../../domain/messages.ts";
 import type { StepContext } from "../state/context.ts";
 import { isLogReset } from "../identity/lost-log.ts";
 import type { ClusterState, PhaseOf } from "../state/state.ts";
+import { lastPrimary } from "../members/sites.ts";
 
 /** With these problems a server acknowledges a commit before its log is on disk. A clean stop flushes the log. */
 const UNFLUSHED: Record<string, string> = {
@@ -26,7 +27,7 @@ const LOG_STOPPED = "it had stopped writing its binary log";
 export function recordIncompleteLog(ctx: StepContext, { host, server, attempted: epoch }: Poll): void {
   const { phase, incompleteLog: known } = ctx.durable;
   if (!server || phase.kind === "founding" || epoch !== phase.epoch) return;
-  if (host !== ("deposed" in phase ? phase.deposed : phase.primary)) return;
+  if (host !== lastPrimary(ctx)) return;
   const isOpen = server.phase === "open" && server.report.state === "running";
   const isFlushed = server.shutdownLsn !== null && known?.cause !== LOG_STOPPED;
   if (!isOpen && !isFlushed) return;

@@ -24,12 +24,12 @@ import { interruptDurability } from "../durability/change.ts";
 import { dropSets, recordOpeningSet } from "../durability/sync-sets.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
-import { abandonRecovery } from "../operations/recovery.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { isReporting, isSilent } from "../members/datasources.ts";
 import type { ClusterState, LeaseRecord } from "../state/state.ts";
 import { findOwnEpoch, isRestoring, leaseReportedBy, buildVoucher } from "../state/voucher.ts";
 import { markForReclone } from "./restored-coordinator.ts";
+import { abandonRecovery } from "../operations/recovery-plan.ts";
 
 /**
  * Records what a member has decided without the coordinator. The epochs that the agent started by itself are

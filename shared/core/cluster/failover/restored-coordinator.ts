@@ -53,6 +53,7 @@ import {
   setState,
 } from "../state/context.ts";
 import { fencePrimary } from "./end-of-reign.ts";
+import { lastPrimary } from "../members/sites.ts";
 
 /**
  * Compares a poll's voucher (the summary of the coordinator's state that its sender last received) with the stored
@@ -510,7 +511,7 @@ function isStillWatched({ durable, live }: StepContext): boolean {
 function resumeWatch(ctx: StepContext, epoch: Epoch): void {
   fillReigns(ctx, epoch);
   ctx.durable = { ...ctx.durable, syncSets: [] };
-  setPhase(ctx, { kind: "founding", primary: getPhasePrimary(ctx), isForced: false });
+  setPhase(ctx, { kind: "founding", primary: lastPrimary(ctx), isForced: false });
 }
 
 /** Moves to the phase `vacant`. The member that was writable last counts as the old primary. */
@@ -521,7 +522,7 @@ function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
     .filter(({ host, ownEpoch }) => ownEpoch > 0 && !identity(ctx, host).isStray)
     .toSorted((a, b) => b.ownEpoch - a.ownEpoch || (a.host < b.host ? -1 : 1))[0];
   if (last) markReignOpened(ctx, { epoch: last.ownEpoch, member: last.host, position: last.server?.position ?? null });
-  const deposed = last?.host ?? getPhasePrimary(ctx);
+  const deposed = last?.host ?? lastPrimary(ctx);
   // An operator must choose the next primary if a member has not reported (it may have more log), if a log has
   // diverged, or if no member was writable in the newest epoch. That includes the case that no member was ever opened,
   // because a server may then still be running unmanaged. Spec: ID-9, STANDBY-5
@@ -537,17 +538,12 @@ function lastWritableEpoch({ live }: StepContext, name: MemberName): Epoch {
   return live.hosts[name]?.poll.ownEpoch ?? 0;
 }
 
-/** Returns the current or the old primary, whichever the phase names. */
-function getPhasePrimary({ durable: { phase } }: StepContext): MemberName {
-  return phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
-}
-
 /**
  * Shuns an old primary on which an operator had run `fail`, and excludes it from automatic recovery. Vouchers stop
  * listing it as excluded once it has a successor, but no operator has brought it back since. Spec: REBUILD-1
  */
 function keepOut(ctx: StepContext, name: MemberName): void {
-  const to = getPhasePrimary(ctx);
+  const to = lastPrimary(ctx);
   if (name === to || isSetByOperator(member(ctx, name).reason)) return;
   setState(ctx, name, "shunned", { kind: "failed-over-to", to });
   setMember(ctx, name, { isKeptOut: true });

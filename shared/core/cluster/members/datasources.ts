@@ -23,6 +23,7 @@ import { findOwnEpoch } from "../state/voucher.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "../state/state.ts";
 import { member, setHost, setMember, setState, type StepContext } from "../state/context.ts";
 import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
+import { lastPrimary } from "./sites.ts";
 
 /** Updates every member's state from the current reports. */
 export function observeDatasources(ctx: StepContext): void {
@@ -194,7 +195,7 @@ function observeMember(ctx: StepContext, name: MemberName): void {
   // In MAINTENANCE reports change no state: the operator is at work.
   if (policy === "maintenance") return;
   // The state of the current or old primary is set by the phases (failover/phases.ts).
-  const primary = phase.kind === "reigning" || phase.kind === "deposing" ? phase.primary : phase.deposed;
+  const primary = lastPrimary(ctx);
   if (name === primary) return;
   if (isRebuiltSince(ctx, record)) return becomeReplica(ctx, name);
   if (record.role === "primary") return;

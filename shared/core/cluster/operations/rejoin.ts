@@ -20,7 +20,6 @@ import { hasLostLog } from "../identity/lost-log.ts";
 import { isCancelPending, mustFailForReplay, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
 import { findRunningCopy } from "../members/copies.ts";
 import { reviewLosses } from "./lost-writes.ts";
-import { emitRecoveryBegun } from "./recovery.ts";
 import { lastPollAt } from "../state/silence.ts";
 import type { ClusterState, MemberRecord, RecoverPlan } from "../state/state.ts";
 import {
@@ -29,10 +28,10 @@ import {
   endPlan,
   isRecoveringAutomatically,
   nextOp,
-  setPlan,
   setState,
 } from "../state/context.ts";
 import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
+import { beginRecoveryPlan } from "./recovery-plan.ts";
 
 /** The pause after an automatic recovery. It doubles with each attempt, up to `MAX_PAUSE_MS`. */
 const FIRST_PAUSE_MS = 10_000;
@@ -76,18 +75,7 @@ export function considerRejoin(ctx: StepContext): void {
   const op = nextOp(ctx);
   beginOperation(ctx, op, "datasource-recover", false);
   const step = { kind: "verifying", isRebuilt: false } as const;
-  const plan: RecoverPlan = {
-    kind: "recover",
-    op,
-    member: name,
-    step,
-    isWhole: false,
-    waiting: [],
-    recovered: [],
-    failed: [],
-  };
-  setPlan(ctx, plan);
-  emitRecoveryBegun(ctx, plan);
+  beginRecoveryPlan(ctx, { op, member: name, step });
 }
 
 /** Whether commits wait for want of a replica, although no operator has asked for `block`. Spec: SYNC-16 */

@@ -1,5 +1,5 @@
 /** Turns the results of the hosts' own checks into problems, and reports checks that are old or missing. */
-import { formatDurationInWholeUnits } from "../../../domain/durations.ts";
+import { formatDuration } from "../../../domain/durations.ts";
 import { CHECK_TIMEOUT_MS, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { isReporting } from "../members/datasources.ts";
@@ -109,7 +109,7 @@ function mergeFindings(findings: readonly HostFinding[]): CheckedProblem[] {
  */
 function findCheckGap(state: ClusterState, host: HostName, check: HostCheck | undefined): HostFinding[] {
   const last = check?.last ?? null;
-  const age = last && formatDurationInWholeUnits(state.live.at - last.at);
+  const age = last && formatDuration(state.live.at - last.at);
   const gap = (why: StaleCheckFacts["why"]): HostFinding[] => [
     { host, level: "warning", ...buildProblem(FAILOVER_RISKS, last ? "check-old" : "check-missing", { age, why }) },
   ];

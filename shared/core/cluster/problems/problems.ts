@@ -38,6 +38,7 @@ import { watchedProblems } from "./watched.ts";
 import { isWatched } from "../members/watched.ts";
 import { hostBlockers } from "../watch/blockers.ts";
 import { isHeldByUpgrade } from "../state/upgrade-holds.ts";
+import { lastPrimary } from "../members/sites.ts";
 
 /**
  * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.
@@ -161,9 +162,8 @@ function memberProblems(
 }
 
 /** Whether `successionProblem` already says what has happened to the last primary. */
-function isCoveredBySuccession({ durable: { phase } }: ClusterState, { member, remedy, facts }: Problem): boolean {
-  const primary = phase.kind === "vacant" || phase.kind === "collecting" ? phase.deposed : phase.primary;
-  return primary === member && remedy === "" && facts["found"] === undefined;
+function isCoveredBySuccession(state: ClusterState, { member, remedy, facts }: Problem): boolean {
+  return lastPrimary(state) === member && remedy === "" && facts["found"] === undefined;
 }
 
 function hasProblemFor(problems: readonly Problem[], name: MemberName): boolean {

@@ -26,6 +26,7 @@ import {
 import { type MemberRecord, NEW_IDENTITY } from "../state/state.ts";
 import { isRestoring } from "../state/voucher.ts";
 import type { HostChange, HostsEvent } from "../../../domain/host-change.ts";
+import { lastPrimary } from "../members/sites.ts";
 
 /** The most members that a dataservice may have, and the most hosts that run only a connector. */
 export const MAX_MEMBERS = 15;
@@ -153,7 +154,7 @@ function removeMember(
 ): ClusterResponse {
   const { dataservice, members, phase } = ctx.durable;
   if (!Object.hasOwn(members, name)) return refuseUnknownMember(ctx, name);
-  const primary = phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
+  const primary = lastPrimary(ctx);
   if (name === primary) {
     const remedy =
       phase.kind === "founding" ? "`failover to MEMBER` names another first primary" : "`switch` or `failover` first";

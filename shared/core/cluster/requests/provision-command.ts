@@ -8,7 +8,6 @@ import { refuseIfAcknowledgerNeeded } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
 import { findRunningCopy } from "../members/copies.ts";
 import { recordLostWrites, divergedLog } from "../operations/lost-writes.ts";
-import { CANNOT_RESTORE } from "../operations/recovery.ts";
 import { dataAgeMs } from "../members/replication.ts";
 import type { ClusterState, OperatorRequest } from "../state/state.ts";
 import {
@@ -24,6 +23,7 @@ import {
 import { areInDifferentSites } from "../members/sites.ts";
 import { getJobRecords } from "../jobs/records.ts";
 import { isDataMissing, refuseInPlace, refuseMissingData } from "./recovery-commands.ts";
+import { CANNOT_RESTORE } from "../operations/recovery-errors.ts";
 
 /**
  * Handles `datasource M provision` and `datasource M restore`. Both replace the member's data whatever it holds, so

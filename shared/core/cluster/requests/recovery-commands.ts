@@ -4,7 +4,6 @@ import { type ClusterResponse, type CommandOptions, refused } from "../state/res
 import { isReporting, isReplicating, isStoppedByHost, activePrimary, streamsFrom } from "../members/datasources.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { hasDuplicateAgent, refusedAsDuplicate, resolveDuplicate } from "../identity/duplicate-agents.ts";
-import { emitRecoveryBegun } from "../operations/recovery.ts";
 import { hasReplayFailed } from "../members/replication.ts";
 import type { MemberRecord, PhaseOf, RecoverPlan } from "../state/state.ts";
 import { assertReignOver, retryElection, beginReopening } from "../failover/no-primary.ts";
@@ -19,6 +18,7 @@ import {
   setPlan,
   setState,
 } from "../state/context.ts";
+import { emitRecoveryBegun } from "../operations/recovery-plan.ts";
 
 /**
  * Handles `recover`: brings back every member that is out of service, one after the other. Without a primary it can

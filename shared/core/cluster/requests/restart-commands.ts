@@ -2,10 +2,10 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { type ClusterResponse, refuseNoPrimary, refused } from "../state/responses.ts";
 import { isReporting, isReplicating, activePrimary } from "../members/datasources.ts";
-import { beginRestart } from "../operations/recovery.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
 import type { ClusterState, MemberRecord, OperatorRequest } from "../state/state.ts";
 import { type StepContext, beginOperation, emit, nextOp } from "../state/context.ts";
+import { beginRestart } from "../operations/recovery-plan.ts";
 
 /** Restarts the server of one replica. Spec: RESTART-1 */
 export function restartOne(ctx: StepContext, { name }: MemberRecord, logRequest: () => void): ClusterResponse {

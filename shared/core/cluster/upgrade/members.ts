@@ -7,12 +7,12 @@
  * `switching` is the job `enter`, or `leave` on the way back. `joining` is an ordinary recovery, or a clone.
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { beginOperation, member, nextOp, setMember, setPlan, setState, type StepContext } from "../state/context.ts";
+import { beginOperation, member, nextOp, setMember, setState, type StepContext } from "../state/context.ts";
 import { activePrimary, isReporting, isSilent, isStoppedByHost, streamsFrom } from "../members/datasources.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
-import { emitRecoveryBegun } from "../operations/recovery.ts";
-import type { RecoverPlan, UpgradeTurn } from "../state/state.ts";
+import type { UpgradeTurn } from "../state/state.ts";
 import { getUpgrade, orderJob, setUpgrade, takeResult, tell } from "./record.ts";
+import { beginRecoveryPlan } from "../operations/recovery-plan.ts";
 
 /** A job fails if its agent is restarted, so each is tried this often. */
 const MAX_ATTEMPTS = 3;
@@ -132,18 +132,7 @@ function beginRecovery(ctx: StepContext, name: MemberName, source: MemberName | 
   setState(ctx, name, "offline", { kind: "none" });
   const step =
     source === null ? ({ kind: "verifying", isRebuilt: true } as const) : ({ kind: "provisioning", source } as const);
-  const plan: RecoverPlan = {
-    kind: "recover",
-    op,
-    member: name,
-    step,
-    isWhole: false,
-    waiting: [],
-    recovered: [],
-    failed: [],
-  };
-  setPlan(ctx, plan);
-  emitRecoveryBegun(ctx, plan);
+  beginRecoveryPlan(ctx, { op, member: name, step });
   return op;
 }
 

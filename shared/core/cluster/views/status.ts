@@ -46,7 +46,7 @@ export interface DatasourceView {
   state: State;
   reason: PublishedReason;
   /**
-   * The exact reason for the state. `reason` has only the values of the first release, for old clients, while this
+   * The exact reason for the state. `reason` has only the values of the first release, while this
    * field can also have newer ones.
    */
   cause: string;
@@ -123,10 +123,7 @@ export interface CoordinatorView {
    * the policy.
    */
   state: "online" | "restoring" | "restored";
-  /**
-   * Set while this coordinator is not the active one. These values were added after the second release, so for older
-   * clients `state` is then `restoring`.
-   */
+  /** Set while this coordinator is not the active one. `state`, whose values are fixed, is then `restoring`. */
   standing?: "taking-over" | "superseded" | "standby";
   /** This coordinator's own address, if it has a standby. */
   url?: string;

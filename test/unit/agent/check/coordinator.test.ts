@@ -68,6 +68,7 @@ async function checked(name: string, config = configured()): Promise<CheckJson |
 }
 
 const view = (wallMs: number): HostView => ({
+  peerKey: "key",
   host: "app1",
   isMember: false,
   wallMs,

@@ -28,7 +28,7 @@ function viewOf(host: string, reported: string[] = []): HostView {
     server: reported.includes(member) ? { host: member, port: 5432 } : null,
     agent: null,
   }));
-  return { host, isMember: true, wallMs: 0, durability: "async", primary: "db1", members };
+  return { host, isMember: true, peerKey: "key", wallMs: 0, durability: "async", primary: "db1", members };
 }
 
 const IMAGE = {

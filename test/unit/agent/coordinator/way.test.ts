@@ -19,19 +19,19 @@ const PROXY = "http://proxy.test:3128";
 const FINGERPRINT = getFingerprint(new X509Certificate(AUTHORITY));
 
 test.each([
-  ["https://rex.test", { HTTPS_PROXY: PROXY }, "first"],
-  ["https://rex.test", { https_proxy: "proxy.test:3128", HTTPS_PROXY: "http://other.test" }, "first"],
-  ["http://rex.test", { http_proxy: PROXY }, "second"],
-  ["http://rex.test", { HTTPS_PROXY: PROXY }, null],
-  ["https://rex.test", { HTTP_PROXY: PROXY }, null],
-  ["https://rex.test", { HTTPS_PROXY: "socks5://proxy.test" }, null],
-  ["https://127.0.0.2", { HTTPS_PROXY: PROXY }, null],
-  ["https://localhost", { HTTPS_PROXY: PROXY }, null],
-  ["https://[::1]", { HTTPS_PROXY: PROXY }, null],
+  ["https://rex.test", { HTTPS_PROXY: PROXY }, true],
+  ["https://rex.test", { https_proxy: "proxy.test:3128", HTTPS_PROXY: "http://other.test" }, true],
+  ["http://rex.test", { http_proxy: PROXY }, false],
+  ["http://rex.test", { HTTPS_PROXY: PROXY }, false],
+  ["https://rex.test", { HTTP_PROXY: PROXY }, false],
+  ["https://rex.test", { HTTPS_PROXY: "socks5://proxy.test" }, false],
+  ["https://127.0.0.2", { HTTPS_PROXY: PROXY }, false],
+  ["https://localhost", { HTTPS_PROXY: PROXY }, false],
+  ["https://[::1]", { HTTPS_PROXY: PROXY }, false],
 ])(
-  "with the coordinator %s and the environment %j, the agent tries the HTTP proxy %s (null means never)",
-  (url, environment, order) => {
-    expect(createHttpTarget(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
+  "with the coordinator %s and the environment %j, whether the agent uses the HTTP proxy is %s",
+  (url, environment, isUsed) => {
+    expect(createHttpTarget(url, {}, environment).proxy).toEqual(isUsed ? new URL(PROXY) : undefined);
   },
 );
 
@@ -57,10 +57,7 @@ test.each([
 
 test("the key `proxy` in agent.toml overrides the proxy variables of the environment", () => {
   const environment = { HTTPS_PROXY: "http://other.test", NO_PROXY: "*" };
-  expect(createHttpTarget("https://rex.test", { proxy: PROXY }, environment).proxy).toEqual({
-    url: new URL(PROXY),
-    order: "only",
-  });
+  expect(createHttpTarget("https://rex.test", { proxy: PROXY }, environment).proxy).toEqual(new URL(PROXY));
   expect(createHttpTarget("https://rex.test", { proxy: "none" }, { HTTPS_PROXY: PROXY }).proxy).toBeUndefined();
 });
 
@@ -81,22 +78,15 @@ async function coordinator({ key, cert }: typeof GOOD): Promise<{ port: number; 
 const unknownName: LookupFunction = (_name, _options, done) => setImmediate(done, new Error("unknown name"), "");
 const signal = () => AbortSignal.timeout(20_000);
 
-test("the environment's proxy and a direct connection fall back to each other, but a configured proxy has no fallback", async () => {
+test("a proxy resolves the coordinator's name, and its refusal is reported without a direct attempt", async () => {
   const [{ port }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
   const refusing = new URL(proxy.url.replace("p%40ss", "wrong"));
-  const reached = async (host: string, url: URL, order: "only" | "first" | "second") => {
-    const socket = await dial({ host, port, proxy: { url, order } }, { signal: signal(), lookup: unknownName });
-    const { remotePort } = socket;
-    socket.destroy();
-    return remotePort === port ? "directly" : "by proxy";
-  };
-  expect(await reached("rex.test", new URL(proxy.url), "first")).toBe("by proxy");
-  expect(await reached("rex.test", new URL(proxy.url), "second")).toBe("by proxy");
-  expect(await reached("127.0.0.1", refusing, "first")).toBe("directly");
-  expect(await reached("127.0.0.1", refusing, "second")).toBe("directly");
-  const refusal = new RegExp(`^the proxy ${refusing.host} answers 407 to CONNECT \\S+:${port}$`);
-  await expect(reached("127.0.0.1", refusing, "only")).rejects.toThrow(refusal);
-  await expect(reached("rex.test", refusing, "first")).rejects.toThrow(refusal);
+  const open = (host: string, url: URL) => dial({ host, port, proxy: url }, { signal: signal(), lookup: unknownName });
+  (await open("rex.test", new URL(proxy.url))).destroy();
+  expect(proxy.asked).toHaveLength(1);
+  await expect(open("127.0.0.1", refusing)).rejects.toThrow(
+    `the proxy ${refusing.host} answers 407 to CONNECT 127.0.0.1:${port}`,
+  );
 });
 
 test("a request keeps the URL's path prefix, verifies the host name through a proxy, and follows no redirect", async () => {
@@ -133,11 +123,9 @@ async function fasterCoordinator(): Promise<{ port: number; thread: Worker }> {
   return { port, thread };
 }
 
-test("a busy host with a proxy in its environment gets an answer from a coordinator that begins TLS at once", async () => {
+test("a busy host behind a proxy gets an answer from a coordinator that begins TLS at once", async () => {
   const { port } = await fasterCoordinator();
-  const target = createHttpTarget(`https://127.0.0.1:${port}`, { ca: AUTHORITY });
-  // The direct attempt wins, and the connection is then used like one through the proxy.
-  target.proxy = { url: new URL("http://127.0.0.1:1"), order: "second" };
+  const target = createHttpTarget(`https://127.0.0.1:${port}`, { ca: AUTHORITY, proxy: (await egressProxy()).url });
   expect((await fetchFrom(target, "/", { headers: {}, redirect: "error", signal: signal() })).status).toBe(503);
 });
 
