@@ -26,7 +26,7 @@ export function findNetwork(address: string, interfaces = networkInterfaces()): 
 }
 
 /** Keeps the first `bits` bits of an address whose parts have `width` bits each, and zeroes the rest. */
-function applyMask(parts: string[], { bits, width }: { bits: number; width: number }): number[] {
+export function applyMask(parts: string[], { bits, width }: { bits: number; width: number }): number[] {
   return parts.map((part, index) => {
     const zeros = Math.min(width, Math.max(0, width * (index + 1) - bits));
     return (Number(part) >> zeros) << zeros;

@@ -44,14 +44,11 @@ export async function serveConfiguration(
   }
 }
 
-/**
- * Fetches the configuration of the peer's server. Returns null if the peer's agent is too old to support this. Rejects
- * with a message for the operator.
- */
+/** Fetches the configuration of the peer's server. Rejects with a message for the operator. */
 export async function fetchConfiguration(
   peer: PeerTarget,
   { user, password }: { user: string; password: string },
-): Promise<Configuration | null> {
+): Promise<Configuration> {
   const socket = await connectTo(peer, { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) });
   try {
     const body = JSON.stringify({ user, proof: computePasswordProof("asker", password, socket) });
@@ -65,7 +62,6 @@ export async function fetchConfiguration(
     });
     const text = await readBody(response, MAX_RESPONSE_BYTES);
     if (text === null) throw new Error("its answer is too large");
-    if (response.statusCode === 404) return null;
     if (response.statusCode !== 200) throw new Error(text || `HTTP ${response.statusCode}`);
     if (!isSameProof(response.headers[PROOF_HEADER], expected))
       throw new Error(`it does not know the password of ${user}`);

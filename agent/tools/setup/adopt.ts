@@ -87,7 +87,7 @@ async function fetchPrimaryConfiguration(
     const fetch = async () =>
       fetchConfiguration({ from: view.host, to, endpoint, key: (await readView()).peerKey }, { user, password });
     const pollOptions = { everyMs: RETRY_INTERVAL_MS, deadline: new Deadline(FETCH_TIMEOUT_MS) };
-    return (await retry(pollOptions, fetch, () => true)) ?? `the agent of ${to} is of an earlier version`;
+    return await retry(pollOptions, fetch, () => true);
   } catch (error) {
     const why = `the agent of ${to} at ${hostAndPort(endpoint.host, endpoint.port)} did not send its server's configuration (${(error as Error).message})`;
     if (isOptional) return why;

@@ -194,7 +194,7 @@ describe.concurrent("a client that follows a dataservice", { timeout: LONG_MS },
     },
   );
 
-  test("`rex watch` with an older coordinator says that no live status arrives, and still shows changes", async (context) => {
+  test("`rex watch` whose stream brings no status says that no live status arrives, and still shows changes", async (context) => {
     const proxy = await startProxy(context, true);
     const child = spawn(process.execPath, [QUICK_REX, "--service", "older", "watch"], {
       env: buildEnvironment(proxy.url),

@@ -867,8 +867,8 @@ export const FAULTS: readonly Fault[] = [
     rule: "CHOOSE-1",
     what: "a member whose rebuild was not finished is a candidate",
     file: CHOOSE,
-    search: 'if (server.isDamaged) return "damaged";',
-    replace: "",
+    search: "if (server.isDamaged || live",
+    replace: "if (live",
   },
   {
     id: "followed-reign-ignored",

@@ -37,7 +37,7 @@ export const RENEWAL_FAULTS: readonly Fault[] = [
     id: "rolls-on",
     rule: "RESTART-2",
     what: "a rolling restart continues after a server that did not come back",
-    file: RECOVERY,
+    file: "shared/core/cluster/operations/recovery-plan.ts",
     search: "const waiting = plan.restart ? [] : plan.waiting;",
     replace: "const { waiting } = plan;",
     tests,

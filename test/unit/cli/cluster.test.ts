@@ -64,11 +64,6 @@ test.each<[string, Status, RegExp]>([
   expect(said).not.toContain("COORDINATOR");
 });
 
-test("`cluster flush` fails with a coordinator of an earlier version, which may report stale log positions", async () => {
-  const older = status({ primary: "db1", datasources: [datasource("db1", { role: "primary" })] });
-  expect((await run("cluster flush", inTurn(older))).said).toMatch(/coordinator is of an earlier version/);
-});
-
 function twoServices(path: string): Response {
   const dataservices = ["alpha", "beta"].map((name) => ({ name, createdWallMs: 0 }));
   if (path === "/v1/dataservices") return Response.json({ dataservices, deleted: [] });

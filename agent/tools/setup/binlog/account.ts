@@ -10,6 +10,7 @@ import { until } from "../../../os/wait.ts";
 import type { AccountLogin, ServerFacts } from "../server.ts";
 import { queryAsAdmin } from "./administrator.ts";
 import type { SetupDialect } from "./dialect.ts";
+import { applyMask } from "../../../os/networks.ts";
 
 const REPLICA_TIMEOUT_MS = 90_000;
 const POLL_INTERVAL_MS = 200;
@@ -58,11 +59,8 @@ export function listHosts(allow: readonly string[]): string[] {
     const [address = "", bits] = network.split("/");
     if (!isIPv4(address))
       throw new SetupError([`--allow ${network}: MariaDB and MySQL take only IPv4 networks, such as 10.0.0.0/16`]);
-    const mask = [24, 16, 8, 0].map((shift) => ((2 ** 32 - 2 ** (32 - Number(bits))) >>> shift) & 255);
-    return `${address
-      .split(".")
-      .map((byte, index) => Number(byte) & (mask[index] ?? 0))
-      .join(".")}/${mask.join(".")}`;
+    const format = (bytes: string[]): string => applyMask(bytes, { bits: Number(bits), width: 8 }).join(".");
+    return `${format(address.split("."))}/${format(["255", "255", "255", "255"])}`;
   };
   if (allow.includes("all") || allow.includes("0.0.0.0/0")) return ["%"];
   return [...new Set([MODEL_HOST, ...allow.filter((network) => network !== "samehost").map(toPattern)])];

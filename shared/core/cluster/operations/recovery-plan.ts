@@ -39,19 +39,7 @@ export function beginRestart(
   ctx: StepContext,
   { op, first, waiting, thenSwitch }: Pick<RecoverPlan, "op" | "waiting"> & { first: MemberName; thenSwitch: boolean },
 ): void {
-  const plan: RecoverPlan = {
-    kind: "recover",
-    op,
-    member: first,
-    step: { kind: "restarting" },
-    isWhole: false,
-    waiting,
-    recovered: [],
-    failed: [],
-    restart: { thenSwitch },
-  };
-  setPlan(ctx, plan);
-  emitRecoveryBegun(ctx, plan);
+  beginRecoveryPlan(ctx, { op, member: first, step: { kind: "restarting" }, waiting, restart: { thenSwitch } });
 }
 
 /**

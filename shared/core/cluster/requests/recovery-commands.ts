@@ -15,10 +15,9 @@ import {
   nextOp,
   recordUnconfirmedHosts,
   setIdentity,
-  setPlan,
   setState,
 } from "../state/context.ts";
-import { emitRecoveryBegun } from "../operations/recovery-plan.ts";
+import { beginRecoveryPlan } from "../operations/recovery-plan.ts";
 
 /**
  * Handles `recover`: brings back every member that is out of service, one after the other. Without a primary it can
@@ -205,26 +204,9 @@ export function endExclusion(ctx: StepContext, name: MemberName, op: number): vo
 function beginRecovery(
   ctx: StepContext,
   {
-    op,
     first,
-    waiting,
-    isWhole,
-    recovered,
-    ...more
+    ...plan
   }: Pick<RecoverPlan, "op" | "waiting" | "isWhole" | "recovered" | "isInPlace"> & { first: MemberName },
 ): void {
-  const step = { kind: "verifying", isRebuilt: false } as const;
-  const plan: RecoverPlan = {
-    kind: "recover",
-    op,
-    member: first,
-    step,
-    isWhole,
-    waiting,
-    recovered,
-    failed: [],
-    ...more,
-  };
-  setPlan(ctx, plan);
-  emitRecoveryBegun(ctx, plan);
+  beginRecoveryPlan(ctx, { ...plan, member: first, step: { kind: "verifying", isRebuilt: false } });
 }

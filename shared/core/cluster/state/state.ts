@@ -408,7 +408,7 @@ export interface Identity {
   /** The version at which this member's present agent state was first seen, until the primary has seen that version. */
   joinedVersion?: number | undefined;
   site?: SiteName | undefined;
-  /** The configuration that a replacement for this host takes over. Agents of earlier versions do not report it. */
+  /** The configuration that a replacement for this host takes over. */
   legacy?: InheritedConfig;
   /**
    * If this host has replaced another under the same name: the id of the old host's data directory (its `incarnation`).

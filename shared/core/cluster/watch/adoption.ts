@@ -32,6 +32,7 @@ import type { ClusterState, PhaseOf, SyncPolicy } from "../state/state.ts";
 import { trackMembers, setWatch } from "./losses.ts";
 import { isWatched, observedPrimary } from "../members/watched.ts";
 import { adoptionBlockers, unseenManagers } from "./blockers.ts";
+import { wasProbedInStep } from "../operations/undo-switch.ts";
 
 export function adopt(ctx: StepContext, { force, logRequest }: CommandOptions): ClusterResponse {
   const { dataservice, operation } = ctx.durable;
@@ -123,7 +124,7 @@ export function isOfferedTo(state: ClusterState, host: string): boolean {
  * with this reply. `primary` is the primary from before this step.
  */
 function offerIfReady(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): void {
-  const late = Object.keys(ctx.durable.members).filter((name) => !hasProbedAgain(ctx, name));
+  const late = Object.keys(ctx.durable.members).filter((name) => !wasProbedInStep(ctx, name));
   const isTimedOut = ctx.live.at >= (adoptionDeadline(ctx) ?? 0);
   const current = observedPrimary(ctx);
   if (current !== null && current !== primary)
@@ -135,11 +136,6 @@ function offerIfReady(ctx: StepContext, { primary }: PhaseOf<"founding">, op: nu
   if (ctx.live.hosts[primary]?.handledAt !== ctx.live.at) return;
   emit(ctx, { kind: "founded", primary, how: "adopt" }, op);
   startEpoch(ctx, { member: primary, parent: 0, op, how: "adopt", proof: "founded" });
-}
-
-/** Whether an agent has probed its server since the `adopt` command. */
-function hasProbedAgain({ live }: ClusterState, name: string): boolean {
-  return (parseNonceCounter(live, live.hosts[name]?.poll.server?.lookedAfter ?? null) ?? 0) > live.stepNonce;
 }
 
 /**

@@ -68,17 +68,17 @@ test("the state file has format 3 once a standby coordinator has taken over, and
   expect(new StateFile(directory).read()?.installation).toEqual(installation);
 });
 
-test("the state file is written in format 2 only while it needs a field that format 1 lacks, so that older agents can otherwise read it", () => {
-  const file = new StateFile(directory);
-  const written = () => JSON.parse(readFileSync(join(directory, "state.json"), "utf8")) as Record<string, unknown>;
+test("the state file is written in the format that the previous release reads, and one of format 1 is read", () => {
+  const [file, path] = [new StateFile(directory), join(directory, "state.json")];
   file.write(durable({ wroteOutsideReign: true }), true);
-  expect(written()).toMatchObject({ format: 2, wroteOutsideReign: true });
-  expect(file.read()).toMatchObject({ wroteOutsideReign: true });
-  // An agent of the first release refuses a field that it does not know.
-  file.write(durable(), true);
-  expect(written()).toMatchObject({ format: 1 });
-  expect(written()).not.toHaveProperty("wroteOutsideReign");
-  expect(file.read()).toMatchObject({ wroteOutsideReign: false });
+  const {
+    wroteOutsideReign,
+    installation: _,
+    ...rest
+  } = JSON.parse(readFileSync(path, "utf8")) as Record<string, unknown>;
+  expect([rest["format"], wroteOutsideReign]).toEqual([5, true]);
+  writeFileSync(path, JSON.stringify({ ...rest, format: 1 }));
+  expect(file.read()).toEqual(durable());
 });
 
 // Spec: ID-5

@@ -81,7 +81,6 @@ test("a primary that was replaced because its host went silent is recovered auto
 describe("with auto_rebuild, a member", () => {
   test.each<[string, PollPatch]>([
     ["rebuilds are disabled", { rebuild: { method: "refuse", hasData: true } }],
-    ["an earlier version", { rebuild: undefined }],
     ["is empty", { ...DAMAGED, rebuild: { method: "clone", hasData: false } }],
     ["it needs a clone", { ...DAMAGED, rebuild: { method: "rewind", hasData: true } }],
   ])('is not rebuilt if its agent cannot or may not do that, and the remedy in `ls` contains "%s"', (why, patch) => {

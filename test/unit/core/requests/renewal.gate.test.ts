@@ -460,7 +460,10 @@ describe("a primary on which pg_upgrade was run by hand", () => {
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 2, opened: true });
     // The old replica's agent is heard, but its log counts for nothing.
     expect(codeOf(poll(cluster, "db2").answer)).toBe("reply");
-    expect(cluster.state.live.hosts["db2"]?.poll.server).toMatchObject({ position: null, isDamaged: true });
+    expect(cluster.state.live.hosts["db2"]).toMatchObject({
+      poll: { server: { position: null } },
+      otherCluster: { position: expect.anything() },
+    });
     expect(cluster.state.durable.members["db2"]?.state).not.toBe("online");
     const empty = { systemId: null, position: null, report: STOPPED, isDamaged: true, furthest: null } as const;
     say(cluster, "db2", { server: { ...empty, receiver: { state: "none" } } });
