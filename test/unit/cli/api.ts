@@ -112,6 +112,8 @@ function route(api: ApiServer, request: string, body: string): Answer {
       const page = api.events.filter(({ id }) => id > after).slice(0, 2);
       return { status: 200, body: { events: page, last: api.events.at(-1)?.id ?? 0 } };
     }
+    case `GET ${base}/events/stream`:
+      return refuse("coordinator-unavailable", "this stand-in has only pages");
     case `GET ${base}/operations`:
       return { status: 200, body: { operations: api.operation } };
     case `GET ${base}/operations/7`:
@@ -145,7 +147,7 @@ function route(api: ApiServer, request: string, body: string): Answer {
       return { status: 200, body: { webhooks: api.webhooks } };
     case `POST ${base}/webhooks`: {
       const { url, events = null, routingKey } = zWebhookSpec.parse(JSON.parse(body));
-      const made = { id: "w1", url, events, createdWallMs: 0, secret: "whsec_s3cret" };
+      const made = { id: "w1", url, events, createdWallMs: 0, template: "standard", disabledWallMs: null, secret: "whsec_s3cret" };
       return { status: 201, body: routingKey === undefined ? made : { ...made, template: "pagerduty" } };
     }
     case `GET ${base}/webhooks/w1/deliveries`:

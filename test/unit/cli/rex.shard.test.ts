@@ -94,9 +94,10 @@ describe("ls", () => {
     api.status.founded = false;
     const detail = "waiting for reports of db2";
     api.status.founding = { waitsFor: ["db2"], obstacle: null, members: [], detail };
+    api.status.problems = [{ member: null, code: "not-founded", detail, remedy: "" }];
     const { out, err } = await run(["ls"]);
     expect(out).toBe(SCREEN);
-    expect(err).toContain("Not founded yet: waiting for reports of db2.");
+    expect(err).toContain(detail);
   });
 
   it("accepts unknown fields in the status, and rejects a malformed status", async () => {
