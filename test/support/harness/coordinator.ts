@@ -96,6 +96,13 @@ export class RealCoordinator {
     return this.isRunning ? (this.#child?.pid ?? null) : null;
   }
 
+  /** Restarts the coordinator with the code of this checkout. */
+  async upgrade(): Promise<void> {
+    await this.kill();
+    this.#rex = QUICK_REX;
+    await this.start();
+  }
+
   /** Starts the coordinator on its existing state, and waits until it responds. */
   async start(): Promise<void> {
     const directory = this.directory;

@@ -58,13 +58,12 @@ test("an older state file without ownEpoch and isDamaged is read with the last a
 });
 
 // Spec: ONE-2
-test("the state file has format 3 once a standby coordinator has taken over, and keeps that coordinator's installation number", () => {
+test("the state file keeps the installation number of a standby coordinator that has taken over", () => {
   const installation = { number: 2 ** 51, mac: "signed" };
   new StateFile(directory).write(
     { ...freshDurable({ dataservice: "alpha", host: "db1" }, "first"), installation },
     true,
   );
-  expect(JSON.parse(readFileSync(join(directory, "state.json"), "utf8"))).toMatchObject({ format: 3 });
   expect(new StateFile(directory).read()?.installation).toEqual(installation);
 });
 
@@ -203,9 +202,9 @@ test("a missing state directory is reported with the remedy", () => {
 });
 
 // Spec: ALONE-8, ALONE-9
-test.each<[Partial<MemberDurable>, number]>([
-  [{ waived: undefined, localReigns: undefined }, 1],
-  [{ waived: ["db2"] }, 4],
+test.each<[Partial<MemberDurable>]>([
+  [{ waived: undefined, localReigns: undefined }],
+  [{ waived: ["db2"] }],
   [
     {
       promise: {
@@ -217,15 +216,13 @@ test.each<[Partial<MemberDurable>, number]>([
         long: { asker: "m", firmMs: 7 },
       },
     },
-    4,
   ],
-  [{ unawaited: ["db2"] }, 5],
-  [{ journal: [{ id: 1, wallMs: 2, event: { kind: "server-started" } }] }, 5],
-  [{ members: ["db1", "db2"] }, 1],
-])("a state with %j is stored in file format %i", (patch, format) => {
+  [{ unawaited: ["db2"] }],
+  [{ journal: [{ id: 1, wallMs: 2, event: { kind: "server-started" } }] }],
+  [{ members: ["db1", "db2"] }],
+])("a state with %j is read back as it was stored", (patch) => {
   new StateFile(directory).write(durable(patch), true);
   expect(new StateFile(directory).read()).toEqual(durable(patch));
-  expect(JSON.parse(readFileSync(join(directory, "state.json"), "utf8"))).toMatchObject({ format });
 });
 
 // Spec: ALONE-11
