@@ -41,7 +41,11 @@ export async function readBackup(path: string): Promise<CoordinatorBackup> {
   if (bytes.length === 0) throw invalid("is empty");
   if (bytes[0] === 0x1f && bytes[1] === 0x8b)
     throw invalid("is compressed", "unpack it first: `zcat FILE | rex ... -`");
-  if (decodeUtf8(bytes) === null) throw invalid("is not text in UTF-8", "convert it: `iconv -f UTF-16 -t UTF-8 FILE`");
+  if (decodeUtf8(bytes) === null)
+    throw invalid(
+      "is not text in UTF-8",
+      "if it is UTF-16, convert it first: `iconv -f UTF-16 -t UTF-8 FILE | rex ... -`",
+    );
   const value = tryParseJson(bytes);
   if (typeof value?.interrexBackup !== "number") throw invalid("is not a coordinator backup, or is truncated");
   if (value.interrexBackup > BACKUP_FORMAT) throw invalid("is of a later version", "upgrade rex");

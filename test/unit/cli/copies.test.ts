@@ -10,6 +10,8 @@ import { loadSecrets } from "../../../selfhost/runtime/secrets.ts";
 import { readPair, seedFolder } from "../../../selfhost/runtime/seeding.ts";
 import { pairInForce } from "../../../selfhost/runtime/standby.ts";
 import { type CoordinatorBackup, serializeBackup, readBackup } from "../../../cli/copies/backup-file.ts";
+import { execFileSync } from "node:child_process";
+import type { Failure } from "../../../cli/failure.ts";
 
 const at = (host: string) => ({ url: `https://${host}`, ca: null });
 const SECRETS = { secret: "a-secret-that-is-long", adminToken: "a-token-that-is-long", authority: null };
@@ -38,9 +40,15 @@ function read(content: string | Buffer) {
 test.each([
   ["indented, with CRLF", JSON.stringify(JSON.parse(TEXT), null, 2).replaceAll("\n", "\r\n")],
   ["with a byte order mark", `\uFEFF${TEXT}`],
-  ["as UTF-16", Buffer.from(`\uFEFF${TEXT}`, "utf16le")],
 ])("a coordinator backup file is read correctly when saved %s", async (_, content) => {
   expect(await read(content)).toEqual(BACKUP);
+});
+
+test("a coordinator backup file in UTF-16 is refused, and the conversion that the remedy names makes it readable", async () => {
+  const input = Buffer.from(`\uFEFF${TEXT}`, "utf16le");
+  const refusal = (await read(input).catch((error: unknown) => error)) as Failure;
+  const [program = "", ...args] = /`(iconv .*) FILE/.exec(refusal.parts.remedy)?.[1]?.split(" ") ?? [];
+  expect(await read(execFileSync(program, args, { input }))).toEqual(BACKUP);
 });
 
 test.each([

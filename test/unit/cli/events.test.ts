@@ -131,8 +131,8 @@ describe("`events`", () => {
     [
       "events --until 2026-02-30",
       [
-        expect.stringContaining("--until is '2026-02-30': February 2026 has 28 days"),
-        expect.stringContaining("1 to 28"),
+        expect.stringContaining("--until is '2026-02-30': there is no such date"),
+        expect.stringContaining("2026-12-27 03:00"),
       ],
     ],
     ["events --since 2026-03-14 09:26", [expect.stringContaining("'09:26'"), expect.stringContaining("in quotes")]],

@@ -17,9 +17,6 @@ function read(bytes: Buffer | string): Promise<string[]> {
 test.each<[string, Buffer | string]>([
   ["no last line break", LINES.join("\n")],
   ["CRLF and a byte order mark", `\ufeff${LINES.join("\r\n")}\r\n\r\n`],
-  ["UTF-16 of PowerShell", Buffer.from(`\ufeff${LINES.join("\r\n")}\r\n`, "utf16le")],
-  ["UTF-16 without a mark", Buffer.from(LINES.join("\n"), "utf16le")],
-  ["UTF-16, big-endian", Buffer.from(`\ufeff${LINES.join("\n")}`, "utf16le").swap16()],
 ])("reads a rules file saved with: %s", async (_, bytes) => {
   expect(await read(bytes)).toEqual(LINES);
 });
@@ -28,6 +25,8 @@ test.each<[string, Buffer | string]>([
   ["has no rule", ""],
   ["has no rule", "# only a comment\n"],
   ["is not text in UTF-8", Buffer.from(LINES.join("\n"), "latin1")],
+  ["is not text in UTF-8", Buffer.from(`\ufeff${LINES.join("\r\n")}\r\n`, "utf16le")],
+  ["is not text in UTF-8", Buffer.from("host all all samenet md5", "utf16le")],
   ["is larger than", "x".repeat(200_000)],
   ["has more than 500 lines", "x\n".repeat(501)],
   ["characters in line 2", `x\n${"x".repeat(1_001)}`],

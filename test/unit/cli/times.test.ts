@@ -25,6 +25,10 @@ test.each([
   "2026-03-14 04:26 EDT",
   "2026-03-14 04:26 America/New_York",
   "2026-03-14 13:56 +05:30",
+  "[2026/03/14 08:26:00 AM UTC]",
+  "2026/03/14 01:56:00 PM GMT+5:30",
+  "2026/03/14 12:26:00 am GMT-8",
+  "2026-03-14 17:26:00.000 JST",
   "8:26",
   "yesterday 08:26",
   "@1773476760",
@@ -63,12 +67,12 @@ test("a time of day that is typed as the end of a period means its first occurre
 
 test.each([
   ...["2026-02-30", "2026-14-03", "24:01", "9:60"].map((text) => [text, "no such date or time of day"]),
-  ...["CST", "IST", "XYZ", "Europe/Nowhere", "PM"].map((zone) => [`09:26 ${zone}`, `${zone.toUpperCase()} is unknown`]),
+  ...["CST", "IST", "XYZ", "Europe/Nowhere"].map((zone) => [`09:26 ${zone}`, `${zone.toUpperCase()} is unknown`]),
   ["2026-07-14 09:26 CET", "give Europe/Berlin or +01:00"],
   ["2026-03-29 02:30 Europe/Berlin", "skip that time"],
   ["2026-10-25 02:30 Europe/Berlin", "show it twice"],
   ["09:00-17:00", "give an offset"],
-  ...["03/04/2026", "14.03.2026", "Sat Mar 14 09:26:00 CET 2026", "20260314-082600F"].map((text) => [
+  ...["03/04/2026", "14.03.2026", "Sat Mar 14 09:26:00 CET 2026", "20260314-082600F", "03:00 yesterday"].map((text) => [
     text,
     "'2026-12-27 03:00",
   ]),
@@ -78,3 +82,10 @@ test.each([
 ])("the typed time '%s' is refused: %s", (text, why) => {
   expect(read(text)).toContain(why);
 });
+
+test.each(["2026-10-25T00:58Z", "2026-10-25T01:10Z"])(
+  "at %s, a time of day that clocks show twice today is not taken as yesterday's",
+  (now) => {
+    expect(() => parseTime("02:50 Europe/Berlin", { nowMs: Date.parse(now) })).toThrow("show it twice");
+  },
+);
