@@ -31,6 +31,10 @@ test(
     const rex = join(await checkOutRelease(commitOf("6"), join(stage.tempdir, "released")), "cli", "rex.mjs");
     const cluster = await stage.cluster({ agentRex: rex, coordinatorRex: rex, create: { durability: "sync" } });
     await cluster.untilOnline();
+    await until("commits wait for either replica", { deadlineMs: 60_000 }, async () => {
+      const { settled, members } = (await cluster.status()).durability;
+      return (settled && members.length === 2) || notYet(members.join());
+    });
     const old = cluster.host(FIRST_PRIMARY);
     const writer = new Writer({ open: () => cluster.database.open(cluster.connectorPort), pauseMs: 20 });
     await writer.createTable();
