@@ -248,7 +248,7 @@ describe("migrations", () => {
       sql.exec("INSERT INTO deliveries VALUES (7, 'hook', 1, 'x', ?, 'pending', 1, 1, 2, NULL, NULL, '')", body);
       sql.exec("INSERT INTO webhooks (id, url, secret, created_wall_ms, outage) VALUES ('hook', '', '', 1, ?)", body);
       sql.exec("INSERT INTO answered_requests VALUES (1, '', '', '', ?, 1)", body);
-      migrate(sql, MIGRATIONS, 2);
+      migrate(sql, MIGRATIONS.slice(0, 14), 2);
       const tables = sql.exec<{ name: string }>(
         "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB '_*'",
       );
@@ -296,10 +296,16 @@ describe("a state that an earlier version stored", () => {
     return JSON.stringify(olden);
   }
 
+  /** An earlier version has not run the migration that completes the state. */
+  function forgetCompletion(sql: SqlStorage): void {
+    sql.exec("DELETE FROM migrations WHERE name = 'every field of the state'");
+  }
+
   async function stepBack(phase?: Record<string, unknown>): Promise<void> {
     await runInDurableObject(stub(), (_, { storage }) => {
       const { body } = storage.sql.exec<{ body: string }>("SELECT body FROM state").one();
       storage.sql.exec("UPDATE state SET body = ?", asOfOld(body, phase));
+      forgetCompletion(storage.sql);
     });
     await evictDurableObject(stub());
   }
@@ -401,6 +407,7 @@ describe("a state that an earlier version stored", () => {
     db1.poll = { ...db1.poll, results: [] };
     await runInDurableObject(stub(), (_, { storage }) => {
       storage.sql.exec("UPDATE state SET body = json_remove(body, '$.commands.db1.heir')");
+      forgetCompletion(storage.sql);
     });
     await abortAllDurableObjects();
     for (let count = 1; count <= 3; count += 1) {
