@@ -76,17 +76,26 @@ const LATE_REPLIES: Partial<Scenario> = {
   faultEveryMs: 1_000,
 };
 
+/** Servers and agents crash under changing policies, and many of the tasks that would reopen a primary fail. */
+const FAILED_REOPENINGS: Partial<Scenario> = {
+  weather: FAIR_WEATHER,
+  reignStays: null,
+  faults: ["operator-policy", "server-crash", "agent-crash"],
+  faultEveryMs: 2_500,
+  taskFailureP: 0.3,
+};
+
 const HUNTS: Record<keyof typeof MUTANTS, Hunt> = {
   "the coordinator believes its own clock alone": { from: 1, by: ["G1"], scenario: UNDER_WRONG_CLOCK },
   "the coordinator waits for the lease, not for the fence": { from: 1, by: ["G1"], scenario: AT_THE_END },
   "the holder counts its lease from the receipt of the reply": { from: 1, by: ["G1"], scenario: AT_THE_END },
   "the holder takes the smallest of its clocks": { from: 1, by: ["G1", "L1"] },
-  "a member obeys late replies and lower operations": { from: 500, by: ["G3", "L1", "switch"], scenario: LATE_REPLIES },
+  "a member obeys late replies and lower operations": { from: 160, by: ["G3", "L1", "switch"], scenario: LATE_REPLIES },
   "what a member vouched for is not synced": { from: 1, by: ["G3"] },
   "an epoch is called released as soon as its fence begins": { from: 1, by: ["G3"] },
   "a switch elects its target without a look at what the old primary wrote last": { from: 1, by: ["switch"] },
   "a lease without an end has one as soon as MAINTENANCE is over": { from: 1, by: ["G1"], scenario: POLICIES },
-  "a reopening in MAINTENANCE that fails hands over": { from: 2050, by: ["policy"] },
+  "a reopening in MAINTENANCE that fails hands over": { from: 1, by: ["policy"], scenario: FAILED_REOPENINGS },
   "nobody's log is compared with the line that reigns": {
     from: 1100,
     by: ["G5", "L1"],
@@ -116,6 +125,7 @@ describe("state machines with one safety rule removed", () => {
     () => {
       expect(firstBroken({ from: 1, seeds: 40 }, { scenario: POLICIES })).toBeNull();
       expect(firstBroken({ from: 1, seeds: 40 }, { scenario: AT_THE_END })).toBeNull();
+      expect(firstBroken({ from: 1, seeds: 40 }, { scenario: FAILED_REOPENINGS })).toBeNull();
       expect(firstBroken({ from: 1, seeds: 100 }, { scenario: UNDER_WRONG_CLOCK })).toBeNull();
       expect(firstBroken({ from: 1, seeds: 100 }, { scenario: BEHIND_FIREWALLS })).toBeNull();
     },
