@@ -15,10 +15,9 @@ it("`ls` prints no notes about problems or durability for a healthy asynchronous
   expect(renderStatusNotes(RECOVERED, WIDTH)).toBe("");
 });
 
-it("`ls` prints what the bootstrap is waiting for", () => {
-  const founding = { waitsFor: [], obstacle: "primary-not-running", members: ["db1"], detail: "start db1" } as const;
-  const unfounded = { ...RECOVERED, founding: { ...founding, waitsFor: [], members: ["db1"] }, durability: SYNC };
-  expect(renderStatusNotes(unfounded, WIDTH)).toBe("Not founded yet: start db1.\n");
+it("`ls` prints no guarantee before the bootstrap", () => {
+  const founding = { waitsFor: [], obstacle: "primary-not-running" as const, members: ["db1"], detail: "start db1" };
+  expect(renderStatusNotes({ ...RECOVERED, founding, durability: SYNC }, WIDTH)).toBe("");
 });
 
 it("`ls` prints which replicas must acknowledge commits, or that none does", () => {
