@@ -32,7 +32,7 @@ test.each([
 
 test.each([
   [["04/03/27"], "(usage)"],
-  [["2025-03-14 09:26 IST"], "Asia/Kolkata"],
+  [["2025-03-14 09:26 IST"], "give an offset such as +01:00"],
   [["2025-10-26 02:30 Europe/Berlin"], "twice"],
   [["2099-01-01 00:00"], "in the future"],
   [["2025-03-14", "09:26"], "in quotes"],

@@ -106,6 +106,7 @@ describe("with the policy `degrade`, when a synchronous replica does not acknowl
     send(cluster, { kind: "tick" });
     poll(cluster, "db2");
     expect(primarySet(cluster)).toEqual(PROTECTED);
+    expect(cluster.state.live.syncPauses).toEqual({});
   });
 
   test("`ls` says that commits will continue after degrade_ms, and does not advise a change of the durability", () => {
