@@ -147,7 +147,15 @@ function route(api: ApiServer, request: string, body: string): Answer {
       return { status: 200, body: { webhooks: api.webhooks } };
     case `POST ${base}/webhooks`: {
       const { url, events = null, routingKey } = zWebhookSpec.parse(JSON.parse(body));
-      const made = { id: "w1", url, events, createdWallMs: 0, template: "standard", disabledWallMs: null, secret: "whsec_s3cret" };
+      const made = {
+        id: "w1",
+        url,
+        events,
+        createdWallMs: 0,
+        template: "standard",
+        disabledWallMs: null,
+        secret: "whsec_s3cret",
+      };
       return { status: 201, body: routingKey === undefined ? made : { ...made, template: "pagerduty" } };
     }
     case `GET ${base}/webhooks/w1/deliveries`:
