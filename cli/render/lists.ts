@@ -43,7 +43,7 @@ export function renderHostAdded(name: string): string {
  * `by NAME`.
  */
 export function renderOperation(operation: OperationStatus): string {
-  const { op, kind, command = kind, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
+  const { op, kind, command, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
   const took = endedWallMs === null ? "" : ` (${formatSecondsWithMillis(endedWallMs - startedWallMs)})`;
   const requester = by === undefined ? "" : ` by ${sanitize(formatRequester(by))}`;
   return `${op} ${sanitize(command)} ${requestedBy} ${state}${code ? `(${sanitize(code)})` : ""} ${formatLogTime(startedWallMs)}${took}${requester}`;
@@ -69,14 +69,7 @@ export function renderToken({ id, kind, host, label, createdWallMs, expiresWallM
  * `w1 https://example.com/hook all 2025-01-27 13:51:23.042 UTC`. The third field is the event kinds, or the template if
  * it is not the standard one.
  */
-export function renderWebhook({
-  id,
-  url,
-  events,
-  createdWallMs,
-  template = "standard",
-  disabledWallMs = null,
-}: WebhookLine): string {
+export function renderWebhook({ id, url, events, createdWallMs, template, disabledWallMs }: WebhookLine): string {
   const content = template === "standard" ? (events?.join(",") ?? "all") : template;
   const disabled = disabledWallMs === null ? [] : [`DISABLED since ${formatLogTime(disabledWallMs)}`];
   return [sanitize(id), sanitize(url), sanitize(content), formatLogTime(createdWallMs), ...disabled].join(" ");

@@ -339,7 +339,7 @@ function isSeenOnline({ state, manager }: DatasourceStatus): boolean {
  * Returns one sample for each pair of code and member, because a member can have several problems with the same code.
  */
 function buildProblemSamples(
-  { problems = [] }: Status,
+  { problems }: Status,
   extraLabels: (problem: (typeof problems)[number]) => Labels,
 ): MetricSample[] {
   const labels = new Map<string, Labels>();

@@ -107,7 +107,7 @@ export function describeResolution(pollMs: number): Pick<Incidents, "resolutionM
  */
 export function reportIncident(
   table: IncidentTable,
-  { id, wallMs, problems = [] }: { id?: number | undefined; wallMs: number; problems: Status["problems"] },
+  { id, wallMs, problems }: { id?: number | undefined; wallMs: number; problems: Status["problems"] },
 ): Incident | null {
   const [record] = table.list(1, id);
   if (!record || (id !== undefined && record.id !== id)) return null;

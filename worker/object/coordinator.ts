@@ -578,7 +578,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   incident(caller: Caller, id?: number): RpcResult<Incident | null> {
     const status = this.status(caller);
     if (!status.ok) return status;
-    const { wallMs = Date.now(), problems } = status.value;
+    const { wallMs, problems } = status.value;
     return { ok: true, value: reportIncident(this.#store.incidents, { id, wallMs, problems }) };
   }
 

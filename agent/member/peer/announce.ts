@@ -7,7 +7,7 @@ import type { PeerTarget } from "./signed-request.ts";
 const TIMEOUT_MS = 3_000;
 
 /** Returns the agents of the other members, as far as the coordinator knows their addresses. */
-export function listOtherAgents({ host: from, members, peerKey: key = "" }: HostView): PeerTarget[] {
+export function listOtherAgents({ host: from, members, peerKey: key }: HostView): PeerTarget[] {
   return members.flatMap(({ member: to, agent: endpoint }) =>
     endpoint && to !== from ? [{ from, to, endpoint, key }] : [],
   );

@@ -110,7 +110,7 @@ test("a scheduled verification detects a damaged backup, and restoring a replica
   });
   expect(await newest()).toMatchObject({ state: "failed", code: "damaged", label: backup.label });
   await story.rex("set verify_backup_every 0");
-  const { backups, problems = [] } = await story.cluster.status();
+  const { backups, problems } = await story.cluster.status();
   expect(backups?.ageMs).toBeNull();
   expect(problems.map(({ code }) => code)).toContain("verification-failed");
   expect(await story.rex("backups")).toContain("done(verification-failed)");

@@ -65,7 +65,7 @@ const untilArchived = (file: string) =>
 /** Waits until a problem has these words, or none has. */
 async function untilSaid(words: string, isSaid = true): Promise<void> {
   await untilSo(`${isSaid ? "a" : "no"} problem "${words}"`, async () => {
-    const { problems = [] } = await story.cluster.status();
+    const { problems } = await story.cluster.status();
     return problems.some(({ detail }) => detail.includes(words)) === isSaid;
   });
 }

@@ -23,7 +23,7 @@ test.for([MARIADB, MYSQL])(
     };
     const untilReported = (member: string, pattern: RegExp) =>
       until(`${member} stopped`, { deadlineMs: 60_000, everyMs: 250 }, async () => {
-        const { problems = [] } = await cluster.status();
+        const { problems } = await cluster.status();
         return (
           problems.some((each) => each.member === member && pattern.test(each.detail)) ||
           notYet(JSON.stringify(problems))

@@ -38,7 +38,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     const crashed = [await crashWithOwnCommit(cluster, 1), await crashWithOwnCommit(cluster, 2)];
     const { outcome: hanging } = await insertHanging(cluster, 3);
     await until("two diverged members, and commits that wait", SOON, async () => {
-      const { problems = [] } = await cluster.status();
+      const { problems } = await cluster.status();
       const diverged = problems.filter(({ facts }) => facts?.["hasDiverged"] === true);
       const isStuck = diverged.length === 2 && problems.some(({ code }) => code === "commits-wait");
       return isStuck || notYet(JSON.stringify(problems));
@@ -47,7 +47,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     expect(await cluster.rex(["set", "auto_rebuild", "true"])).toMatchObject({ status: 0 });
     // On MariaDB and MySQL it blocks the copy, and must not be told success before there is a replica.
     expect(await hanging).toMatch(database === POSTGRES ? /^committed$/ : /Connection lost|ECONNRESET/);
-    const { problems = [] } = await cluster.untilOnline();
+    const { problems } = await cluster.untilOnline();
     expect(problems.map(({ code }) => code)).not.toContain("writes-lost");
     await queryViaConnector(cluster, "insert into direct(n) values (4)");
     expect((await queryViaConnector(cluster, "select n from direct order by n")).map(({ n }) => Number(n))).toEqual([

@@ -31,7 +31,7 @@ async function clusterOf(database: Database, count: number) {
 
 function untilProblem(cluster: RealCluster, member: string | null, text: RegExp) {
   return until(`a problem like ${text}`, POLL_LIMITS, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     const found = problems.find((each) => (member === null || each.member === member) && text.test(each.detail));
     return found ? found : notYet(JSON.stringify(problems));
   });

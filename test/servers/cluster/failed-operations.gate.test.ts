@@ -124,7 +124,7 @@ test("a primary with a suspended postmaster is reported as not accepting connect
     if (!postmaster) throw new Error(`${host.name} has no postmaster`);
     signal(postmaster.pid, "SIGSTOP");
     await until("the problem", STEP, async () => {
-      const { problems = [] } = await cluster.status();
+      const { problems } = await cluster.status();
       return problems.some(({ code, member }) => code === "not-accepting" && member === primary);
     });
     await old.query("insert into kept values (-1)");

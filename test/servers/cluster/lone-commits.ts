@@ -14,7 +14,7 @@ export interface Outage {
 
 export async function untilProblem(cluster: RealCluster, code: string): Promise<void> {
   await until(`the problem ${code}`, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     return problems.some((problem) => problem.code === code) || notYet(JSON.stringify(problems));
   });
 }

@@ -103,7 +103,7 @@ describe.skipIf(process.getuid?.() !== 0)("behind a lease firewall (needs root)"
     onTestFinished(() => clone.end());
     await Promise.all([cluster.coordinator.start(), clone.start()]);
     await cluster.host("db1").reachCoordinatorAt(clone.url);
-    const stopped = await untilShown(cluster.coordinator, "the failover stops", ({ problems = [] }) =>
+    const stopped = await untilShown(cluster.coordinator, "the failover stops", ({ problems }) =>
       problems.some(({ code }) => code === "upstream-writable"),
     );
     expect(stopped.epoch).toBe(epoch);

@@ -40,7 +40,7 @@ function untilProblem(cluster: RealCluster, code: string): Promise<Status> {
   return untilSo(
     code,
     () => cluster.status(),
-    ({ problems = [] }) => problems.some((each) => each.code === code),
+    ({ problems }) => problems.some((each) => each.code === code),
   );
 }
 

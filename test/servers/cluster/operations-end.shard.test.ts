@@ -109,7 +109,7 @@ test("a hanging restore_command does not keep replicas from following the new pr
   );
   await query(cluster.member(after.primary ?? ""), `SELECT pg_terminate_backend(pid) ${STREAMS}`);
   const named = async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     return problems.flatMap(({ code, member }) => (code === "restore-command-hangs" ? [member] : []));
   };
   await until("the problem", { deadlineMs: WAIT_MS }, async () => (await named()).includes(other ?? ""));

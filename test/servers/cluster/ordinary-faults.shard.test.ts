@@ -147,7 +147,7 @@ async function typed(cluster: RealCluster, command: string): Promise<{ status: n
 
 function untilProblem(cluster: RealCluster, wanted: string): Promise<boolean> {
   return until(wanted, SOON, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     return problems.some(({ code }) => code === wanted) || notYet(JSON.stringify(problems));
   });
 }

@@ -49,7 +49,7 @@ function untilStatus(awaited: string, isSo: (status: Status) => boolean): Promis
   });
 }
 
-const hasProblem = ({ problems = [] }: Status, wanted: string) => problems.some(({ code }) => code === wanted);
+const hasProblem = ({ problems }: Status, wanted: string) => problems.some(({ code }) => code === wanted);
 const untilProblem = (code: string) => untilStatus(code, (status) => hasProblem(status, code));
 const memberIn = ({ datasources }: Status, name: string) => datasources.find(({ member }) => member === name);
 

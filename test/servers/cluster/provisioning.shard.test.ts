@@ -45,7 +45,7 @@ function startOf(member: string): Promise<unknown> {
 }
 
 async function problemOf(member: string): Promise<string> {
-  const { problems = [] } = await cluster.status();
+  const { problems } = await cluster.status();
   return problems.flatMap((problem) => (problem.member === member ? [problem.code, problem.detail] : [])).join(" ");
 }
 

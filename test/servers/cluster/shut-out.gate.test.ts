@@ -17,7 +17,7 @@ test.beforeAll(async ({ stage }) => {
   await cluster.untilOnline();
 });
 
-const codesOf = ({ problems = [] }: Status) => problems.map(({ member, code }) => `${member} ${code}`);
+const codesOf = ({ problems }: Status) => problems.map(({ member, code }) => `${member} ${code}`);
 
 function untilProblem(problem: string, isThere = true): Promise<string[]> {
   return until(problem, POLL_LIMITS, async () => {

@@ -93,7 +93,7 @@ test(
       await run(home, join(NEW, "postgres"), "--single", "-D", upgraded, "template1");
       await primary.replaceServer({ binDirectory: NEW, member: { ...member, dataDirectory: upgraded } });
       await until("the refusal", POLL_LIMITS, async () => {
-        const { problems = [] } = await cluster.status();
+        const { problems } = await cluster.status();
         const isRefused = problems.some(({ code }) => code === "wrong-system");
         return isRefused || notYet(problems.map(({ code }) => code).join());
       });
@@ -101,7 +101,7 @@ test(
     const untilForgotten = async () => {
       await primary.endAgent();
       await until("the end of the refusal", POLL_LIMITS, async () => {
-        const { problems = [] } = await cluster.status();
+        const { problems } = await cluster.status();
         return !problems.some(({ code }) => code === "wrong-system");
       });
     };
@@ -137,7 +137,7 @@ test(
       await host.stopServer("fast");
       await host.replaceServer({ binDirectory: NEW, member: { ...old, dataDirectory: newDirectory(old) } });
       await until(`${name} heard`, POLL_LIMITS, async () => {
-        const { problems = [] } = await cluster.status();
+        const { problems } = await cluster.status();
         const codes = problems.flatMap((each) => (each.member === name ? [each.code] : []));
         return !(codes.includes("other-version") || codes.includes("agent-silent")) || notYet(codes.join());
       });

@@ -64,7 +64,7 @@ test("`validate` reports a replica whose pg_hba.conf would reject the other memb
   writeFileSync(hba, rules);
   reload(cluster.member("db3"));
   await until("no refusal is listed", POLL_LIMITS, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     return problems.every(({ code }) => code !== "replication-refused");
   });
   expect(await validate()).toMatchObject({ failures: [], warnings: [] });

@@ -150,7 +150,7 @@ async function divergePrimary(): Promise<void> {
   const former = await crashWithOwnCommit(cluster, 1);
   const { primary } = await cluster.status();
   const probe = await startProbe(primary);
-  await untilShown("the divergence", ({ problems = [] }) =>
+  await untilShown("the divergence", ({ problems }) =>
     problems.some(({ member, facts }) => member === former && facts?.["hasDiverged"] === true),
   );
   expect(await writableMembers()).toEqual([primary]);

@@ -171,7 +171,7 @@ test("a new member with an empty data directory is provisioned from another memb
   const { stdout: token } = await cluster.rex(["member", "add", "db4"]);
   await cluster.addMember("db4", token.trim(), await stage.pristine(), { isEmpty: true });
   await until("its problem", { deadlineMs: WRITES_MS, everyMs: POLL_EVERY_MS }, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     const codes = problems.flatMap(({ code, member }) => (member === "db4" ? [code] : []));
     return codes.includes("needs-provision") || notYet(codes.join());
   });
@@ -187,13 +187,13 @@ test("a replica whose replication fails on a row inserted there without binary l
   await run(cluster.member("db4"), `SET STATEMENT sql_log_bin = 0 FOR ${insert}`);
   await run(cluster.member(primary), insert);
   const remedy = await until("its problem", POLL_LIMITS, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     const problem = problems.find(({ code, member }) => code === "replay-failed" && member === "db4");
     return problem ? problem.remedy : notYet(JSON.stringify(problems));
   });
   const [command = ""] = statementsIn(remedy);
   expect(await cluster.rex(command.split(" "))).toMatchObject({ status: 0 });
-  const { problems = [] } = await cluster.untilOnline();
+  const { problems } = await cluster.untilOnline();
   expect(problems.map(({ code }) => code)).not.toContain("replay-failed");
 });
 
@@ -201,7 +201,7 @@ test("a replica whose replication fails on a row inserted there without binary l
 test("a rolling restart applies a changed setting on all servers, and loses no write", async () => {
   const untilPending = (count: number) =>
     until(`${count} pending restarts`, POLL_LIMITS, async () => {
-      const { problems = [] } = await cluster.status();
+      const { problems } = await cluster.status();
       const found = problems.filter(({ code }) => code === "restart-pending");
       return found.length === count ? found : notYet(JSON.stringify(problems));
     });

@@ -45,7 +45,7 @@ test("`provision` works with only the replication password in the password file,
 
 function untilProblem(code: string, text: RegExp) {
   return until(`${code} of db3`, POLL_LIMITS, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     const found = problems.find((each) => each.member === "db3" && each.code === code);
     return found && text.test(`${found.detail} ${found.remedy}`) ? found : notYet(JSON.stringify(problems));
   });

@@ -61,7 +61,7 @@ function pauseServer(cluster: RealCluster, name: string): () => void {
 
 function untilProblem(cluster: RealCluster, wanted: string, isThere = true): Promise<unknown> {
   return until(`${wanted}: ${isThere}`, SOON, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     return problems.some(({ code }) => code === wanted) === isThere || notYet(JSON.stringify(problems));
   });
 }
@@ -226,7 +226,7 @@ test(
       { is_on: expect.toBeOneOf([1, "1", "ON"]) },
     ]);
     await cluster.host("db1").start();
-    const { primary, problems = [] } = await cluster.untilPrimary({ afterEpoch: reopened.epoch }).then(async () => {
+    const { primary, problems } = await cluster.untilPrimary({ afterEpoch: reopened.epoch }).then(async () => {
       await untilProblem(cluster, "unlogged-transactions");
       return cluster.status();
     });

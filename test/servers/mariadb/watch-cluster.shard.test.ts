@@ -84,7 +84,7 @@ test("a replica whose SQL thread is stopped is reported and serves no stale read
   expect(await cluster.rex(["set", "max_latency_ms", "1000"])).toMatchObject({ status: 0 });
   await untilReadFrom("db2", "db3");
   await runAsAgent(cluster.member("db2"), "STOP SLAVE SQL_THREAD");
-  const { problems = [] } = await untilProblems("db2 replay-paused");
+  const { problems } = await untilProblems("db2 replay-paused");
   await runAsAgent(cluster.member("db1"), `INSERT INTO ${CLIENT}.kept VALUES (1)`);
   await untilReadFrom("db3");
   await runAsAgent(cluster.member("db2"), ...statementsIn(problems[0]?.remedy));

@@ -147,7 +147,7 @@ describe.skipIf(process.getuid?.() !== 0)(
     });
 
     test("the primary's agent refuses its configuration to a caller that has the agents' key but no valid database password", async () => {
-      const { members, peerKey: key = "" } = await viewOf("db2");
+      const { members, peerKey: key } = await viewOf("db2");
       const endpoint = members.find(({ member }) => member === "db1")?.agent ?? { host: "127.0.0.1", port: 0 };
       const fetch = (user: string, password: string) =>
         fetchConfiguration({ from: "db2", to: "db1", endpoint, key }, { user, password });

@@ -136,7 +136,7 @@ export class JoinedPair<Server> {
 
   /** Returns the primary and the replica. */
   untilHealthy(): Promise<[Site<Server>, Site<Server>]> {
-    return this.#until("a healthy pair", PATIENCE, ({ primary, datasources, problems = [] }) => {
+    return this.#until("a healthy pair", PATIENCE, ({ primary, datasources, problems }) => {
       const isOnline = datasources.every(
         ({ state, replicator }) => state === "online" && replicator.state === "online",
       );

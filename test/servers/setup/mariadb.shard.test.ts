@@ -282,7 +282,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       for (const change of await MARIADB.certify(host, found)) await change.apply();
       expect(await MARIADB.certify(host, found)).toEqual([]);
     }
-    const listPending = ({ problems = [] }: Status) => problems.filter(({ code }) => code === "restart-pending");
+    const listPending = ({ problems }: Status) => problems.filter(({ code }) => code === "restart-pending");
     await untilStatus("a restart is pending on all", (status) => {
       const text = JSON.stringify(listPending(status));
       return sites.every(({ name }) => text.includes(name)) && text.includes("ssl_cert") ? null : text;

@@ -122,7 +122,7 @@ async function story(engine: keyof typeof ENGINES): Promise<void> {
   const rex = (line: string) => runRex(line.split(" "), { environment, timeoutMs: 90_000 });
   const seen = (primary: Site) =>
     until(`${primary.name} as the primary`, PATIENCE, async () => {
-      const { datasources, problems = [] } = JSON.parse((await rex("--json ls")).stdout) as Status;
+      const { datasources, problems } = JSON.parse((await rex("--json ls")).stdout) as Status;
       const isSo = datasources.every(
         ({ member, role, state }) => state === "online" && (role === "primary") === (member === primary.name),
       );

@@ -103,8 +103,7 @@ async function takeOver(engine: EngineName, seed: number): Promise<void> {
   expect(await commit(db1)).toBe(k);
   expect(operator.typedK).toBe(isAsked ? Number(drawn.keepsDurability) * k : null);
   if (drawn.engine === "postgres") await checkSlots(operator, servers, drawn);
-  else
-    await operator.until("no restart", ({ problems = [] }) => problems.every(({ code }) => code !== "restart-pending"));
+  else await operator.until("no restart", ({ problems }) => problems.every(({ code }) => code !== "restart-pending"));
   const { members } = JSON.parse(await operator.type("--json member ls")) as Hosts;
   expect(members.filter(({ neverPrimary }) => neverPrimary).map(({ name }) => name)).toEqual(
     drawn.isBarred ? ["db3"] : [],
@@ -134,7 +133,7 @@ async function secondDomain(operator: Operator, servers: Server[]): Promise<void
   const [primary] = servers as [Server];
   await primary.sql("SET SESSION gtid_domain_id = 7", "CREATE TABLE shop.elsewhere (id INT PRIMARY KEY)");
   for (const server of servers) await untilRows(server, "SHOW TABLES IN shop LIKE 'elsewhere'", ["elsewhere"]);
-  await operator.until("the domain", ({ problems = [] }) => problems.some(({ code }) => code === "several-domains"));
+  await operator.until("the domain", ({ problems }) => problems.some(({ code }) => code === "several-domains"));
   const refusal = { status: 1, stderr: expect.stringContaining("GTID domains 0 and 7") };
   expect(await operator.rex("adopt --force --yes")).toMatchObject(refusal);
   for (const { sql } of servers) {
@@ -147,13 +146,13 @@ async function secondDomain(operator: Operator, servers: Server[]): Promise<void
       ),
     );
   }
-  await operator.until("one domain", ({ problems = [] }) => problems.every(({ code }) => code !== "several-domains"));
+  await operator.until("one domain", ({ problems }) => problems.every(({ code }) => code !== "several-domains"));
 }
 
 /** A switch to it is refused. A failover is not, and must leave the next one possible. */
 async function ownDomain(operator: Operator, server: Server): Promise<void> {
   await server.sql("SET GLOBAL gtid_domain_id = 2");
-  await operator.until("its domain", ({ problems = [] }) => problems.some(({ code }) => code === "gtid-domain-id"));
+  await operator.until("its domain", ({ problems }) => problems.some(({ code }) => code === "gtid-domain-id"));
   const refusal = { status: 1, stderr: expect.stringContaining("SET GLOBAL gtid_domain_id = 0") };
   expect(await operator.rex(`switch to ${server.name}`)).toMatchObject(refusal);
   for (const line of ["set policy manual", "datasource db1 fail --yes", `failover to ${server.name} --yes`])

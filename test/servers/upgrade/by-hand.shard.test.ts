@@ -50,7 +50,7 @@ test(
     await rex("datasource db1 upgraded");
     expect(await sql(cluster.connectorPort, "show work_mem")).toEqual([{ work_mem: "13MB" }]);
     await until("the replica is named", LIMITS, async () => {
-      const { problems = [] } = await cluster.status();
+      const { problems } = await cluster.status();
       const codes = problems.flatMap((each) => (each.member === "db2" ? [each.code] : []));
       return codes.join() === "other-version" || notYet(codes.join());
     });

@@ -74,7 +74,7 @@ test("a replica that is down during a major upgrade is upgraded when it returns"
 /** Returns the next command that `ls` asks for. While promises are running out, it names `failover --force` only as an option. */
 function untilAskedFor(cluster: RealCluster) {
   return until("`ls` names `upgrade undo`, or a primary without a lease", LIMITS, async () => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     const named = problems.flatMap(({ facts, commands = [] }) =>
       commands.filter((command) => command === (facts?.["isAlone"] ? "failover --force" : "upgrade undo")),
     );

@@ -385,7 +385,7 @@ async function createDataservice(
   return new Map(tokens.map(({ host, token }) => [host, token]));
 }
 
-function summarizeStatus({ policy, datasources, problems = [] }: Status): string {
+function summarizeStatus({ policy, datasources, problems }: Status): string {
   const members = datasources.map(
     ({ member, state, reason, dataserver }) => `${member} ${state}(${reason.kind}), its server ${dataserver.state}`,
   );

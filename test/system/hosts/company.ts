@@ -36,7 +36,7 @@ export class Company extends Installation {
       const { datasources, problems, operation } = await this.status();
       const hostOf = (role: string) => this.at[datasources.find((each) => each.role === role)?.member as HostName];
       // An asynchronous failover may have lost writes, which stands until somebody acknowledges it.
-      const isClear = problems!.every(
+      const isClear = problems.every(
         ({ code }) => code === "writes-lost" || code.startsWith("backup-") || outlastsRepair(code),
       );
       const isWell = datasources.every(({ state }) => state === "online") && isClear && !operation;

@@ -44,7 +44,7 @@ async function measure(cluster: RealCluster, lost: keyof typeof SITES, next: key
   try {
     await Promise.all(hosts.map((host) => host.crash()));
     await until("the lost site", POLL_LIMITS, async () => {
-      const { problems = [] } = await cluster.status();
+      const { problems } = await cluster.status();
       return problems.some(({ code }) => code === "no-candidate-in-site");
     });
     const beganMs = performance.now();

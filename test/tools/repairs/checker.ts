@@ -143,7 +143,7 @@ function verifyClones(cloned: string[], { forbidsClone }: Fault): void {
 
 /** The next case must not find this one's report. */
 async function acknowledgeLosses(testbed: Testbed): Promise<void> {
-  const { problems = [] } = await testbed.cluster.status();
+  const { problems } = await testbed.cluster.status();
   for (const { code, commands = [] } of problems)
     if (code === "writes-lost") for (const command of commands) await testbed.rex(command);
 }

@@ -7,7 +7,7 @@ const MAX_WRITE_AGE_MS = 3_000;
 const LASTING = new Set(["writes-lost", "process-restarted", "slot-let-go", "archive-lacks-wal"]);
 
 export function findDefects({ writer, usualProblems }: Testbed, status: Status): string[] {
-  const { primary, operation, datasources, durability, problems = [] } = status;
+  const { primary, operation, datasources, durability, problems } = status;
   const defects = datasources.flatMap(({ member, state, cause, replicator }) => {
     if (state !== "online") return [`${member} is ${state} (${cause})`];
     const isReplicating = replicator.state === "online" && (member === primary || replicator.upstream === primary);

@@ -219,7 +219,7 @@ export class Testbed {
   async #fill(): Promise<void> {
     await this.cluster.untilOnline();
     for (const statement of SCHEMA) await this.write(statement);
-    const { problems = [] } = await this.cluster.untilSettled();
+    const { problems } = await this.cluster.untilSettled();
     this.usualProblems = problems.map(({ code }) => code);
     for (const name of this.members)
       await markRunning(this.engine, this.cluster.member(name), (sql) => this.sql(name, sql));

@@ -46,7 +46,7 @@ export async function replaceLostPrimary(company: Company): Promise<void> {
   expect(await company.rex("events")).not.toMatch(
     /identity-forked|member-strayed|writes-lost|diverged|command=(?:provision|rebuild)/,
   );
-  expect((await company.status()).problems!.map(({ code }) => code)).not.toContain("writes-lost");
+  expect((await company.status()).problems.map(({ code }) => code)).not.toContain("writes-lost");
   await old.powerOff();
 
   // The other members make no backups.

@@ -23,7 +23,7 @@ async function switchTimes(testbed: Testbed, times: number): Promise<void> {
 }
 
 export function waitForProblem(testbed: Testbed, member: string, code: string): Promise<unknown> {
-  return testbed.waitForStatus(code, ({ problems = [] }) =>
+  return testbed.waitForStatus(code, ({ problems }) =>
     problems.some((problem) => problem.member === member && problem.code === code),
   );
 }
@@ -123,7 +123,7 @@ export const CASES: Case[] = [
     inject: async (testbed) => {
       const { replica } = await testbed.roles();
       await testbed.sql(replica, "SET GLOBAL read_only = 0");
-      await testbed.waitForStatus("the cause", ({ problems = [] }) =>
+      await testbed.waitForStatus("the cause", ({ problems }) =>
         problems.some(({ detail }) => detail.includes("read_only = 0")),
       );
       // It may have returned by itself meanwhile, and then the command is refused.
@@ -213,7 +213,7 @@ export const CASES: Case[] = [
       await breakApplier(testbed, replica);
       const { status } = await testbed.rex(`datasource ${replica} recover`);
       if (status === 0) throw new Finding("recover has succeeded, although the host forbids a clone");
-      await testbed.waitForStatus("the setting", ({ problems = [] }) =>
+      await testbed.waitForStatus("the setting", ({ problems }) =>
         problems.some(({ remedy }) => remedy.includes('rebuild = "clone"')),
       );
       return { cause: REPLAY_FAILED };

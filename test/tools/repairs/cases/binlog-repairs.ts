@@ -118,7 +118,7 @@ class Repair {
 function noop(): void {}
 
 function untilProblem(testbed: Testbed, member: string, code: string): Promise<unknown> {
-  return testbed.waitForStatus(`${code} of ${member}`, ({ problems = [] }) =>
+  return testbed.waitForStatus(`${code} of ${member}`, ({ problems }) =>
     problems.some((problem) => problem.member === member && problem.code === code),
   );
 }

@@ -165,7 +165,7 @@ async function keepFull({ cluster }: Testbed, mounts: string[]): Promise<void> {
 }
 
 async function verifyNamed({ cluster }: Testbed, { name }: RealMember, mount: string): Promise<void> {
-  const { problems = [], datasources } = await cluster.status();
+  const { problems, datasources } = await cluster.status();
   const problem = problems.find(({ member, code }) => member === name && code === "disk-full");
   const others = problems.filter(({ member, code }) => member === name && /^not-(?:streaming|replicating)$/.test(code));
   if (others.length > 0) throw new Finding(`ls gives another cause beside the full disk: ${others[0]?.detail}`);

@@ -34,7 +34,7 @@ async function expectForecast(testbed: Testbed, expected: string | null): Promis
 
 /** Waits until the first problem in `ls` matches, and checks that `why` says the same. */
 async function waitForAwaited(testbed: Testbed, pattern: RegExp): Promise<Status> {
-  const status = await testbed.waitForStatus(`ls to say ${pattern}`, ({ problems: [first] = [] }) =>
+  const status = await testbed.waitForStatus(`ls to say ${pattern}`, ({ problems: [first] }) =>
     first ? pattern.test(formatProblem(first)) : false,
   );
   const { detail, remedy } = await testbed.cluster.client.readiness(DATASERVICE);
@@ -119,7 +119,7 @@ async function losePrimaryWithoutCoordinator(testbed: Testbed): Promise<Fault> {
   await sleep(COORDINATOR_AWAY_MS);
   await cluster.host(primary).crash();
   await cluster.coordinator.start();
-  const { problems = [] } = await waitForAwaited(testbed, new RegExp(`promise of ${replica}.* up to .*--force`));
+  const { problems } = await waitForAwaited(testbed, new RegExp(`promise of ${replica}.* up to .*--force`));
   const leftMs = Number(problems[0]?.facts?.["waitLeftMs"]);
   const sinceMs = performance.now();
   const isOver = async (): Promise<boolean> => (await cluster.status()).primary === replica;
@@ -153,7 +153,7 @@ export const CASES: Case[] = [
     inject: async (testbed) => {
       const { replica } = await testbed.roles();
       await loseRow(testbed, replica);
-      await testbed.waitForStatus("an automatic rebuild", ({ problems = [] }) =>
+      await testbed.waitForStatus("an automatic rebuild", ({ problems }) =>
         problems.every(({ code }) => code !== "replay-failed"),
       );
       return {};

@@ -72,7 +72,7 @@ async function diverge(
   const scene = { testbed, member, primary: await waitForSuccessor(testbed, member) };
   await meanwhile(scene);
   await testbed.cluster.host(member).startAgent();
-  await testbed.waitForStatus("its agent", ({ problems = [] }) =>
+  await testbed.waitForStatus("its agent", ({ problems }) =>
     problems.some(
       ({ commands = [], remedy }) =>
         commands.includes(`datasource ${member} recover`) && !/Start its agent/.test(remedy),
@@ -233,7 +233,7 @@ function hindered(
 }
 
 async function mustBeIntact({ testbed, member }: Scene): Promise<void> {
-  const { problems = [] } = await testbed.cluster.status();
+  const { problems } = await testbed.cluster.status();
   if (problems.some((problem) => problem.member === member && problem.code === "needs-provision"))
     throw new Finding(`the data directory of ${member} was overwritten, although the failure could be known`);
 }
@@ -433,16 +433,14 @@ const ARCHIVE: Case[] = [
       const before = histories();
       await testbed.sql(member, "select pg_promote(false)");
       await testbed.waitFor("its timeline in the archive", () => histories() > before);
-      await testbed.waitForStatus("the divergence", ({ problems = [] }) =>
-        problems.some(({ code }) => code === "diverged"),
-      );
+      await testbed.waitForStatus("the divergence", ({ problems }) => problems.some(({ code }) => code === "diverged"));
       const scene = { testbed, member, primary };
       // A busy machine is as slow to start the server.
       await recoverWith(scene, findTrial, async (_, pid) => {
         await sleep(4_000);
         signal(pid, "SIGCONT");
       });
-      const { problems = [] } = await testbed.cluster.status();
+      const { problems } = await testbed.cluster.status();
       const failure = problems.find(({ code }) => code === "recovery-failed");
       if (failure) throw new Finding(failure.detail);
       return { mayLose: true };

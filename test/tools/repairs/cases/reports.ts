@@ -52,7 +52,7 @@ async function writeAsRootThroughSwitch(testbed: Testbed): Promise<Fault> {
   try {
     await sleep(1_000);
     await testbed.switchPrimary();
-    await testbed.waitForStatus("the errant transactions", ({ problems = [] }) =>
+    await testbed.waitForStatus("the errant transactions", ({ problems }) =>
       problems.some(({ code }) => code === "errant-transactions"),
     );
   } finally {

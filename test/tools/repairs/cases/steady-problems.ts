@@ -16,7 +16,7 @@ async function record(testbed: Testbed, work: () => Promise<unknown>): Promise<P
   const summarize = (list: ProblemLine[] = []) => list.map(({ member, code }) => `${member ?? "-"} ${code}`).join(", ");
   const ended = work().then(() => true);
   while (!(await Promise.race([ended, sleep(LOOK_EVERY_MS, false)]))) {
-    const { problems = [] } = await testbed.cluster.status();
+    const { problems } = await testbed.cluster.status();
     if (summarize(problems) === summarize(lists.at(-1))) continue;
     testbed.log(`ls: ${summarize(problems)}`);
     lists.push(problems);

@@ -142,7 +142,7 @@ async function bootWithoutVolume(testbed: Testbed): Promise<Fault> {
     withClient(cluster.database, where, (client) => client.query("select 1")).then(Boolean, () => false);
   await testbed.waitFor(`the connector on ${replica}`, read, { timeoutMs: 30_000 });
   const removeCause = async (): Promise<void> => {
-    const { problems = [] } = await cluster.status();
+    const { problems } = await cluster.status();
     const own = problems.filter(({ member }) => member === replica).map(({ code }) => code);
     if (own.join() !== "data-missing") throw new Finding(`${replica} has the problems ${own.join(", ")}`);
     renameSync(`${dataDirectory}-unmounted`, dataDirectory);
