@@ -43,7 +43,7 @@ export function renderHostAdded(name: string): string {
  * `by NAME`.
  */
 export function renderOperation(operation: OperationStatus): string {
-  const { op, kind, command, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
+  const { op, command, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
   const took = endedWallMs === null ? "" : ` (${formatSecondsWithMillis(endedWallMs - startedWallMs)})`;
   const requester = by === undefined ? "" : ` by ${sanitize(formatRequester(by))}`;
   return `${op} ${sanitize(command)} ${requestedBy} ${state}${code ? `(${sanitize(code)})` : ""} ${formatLogTime(startedWallMs)}${took}${requester}`;

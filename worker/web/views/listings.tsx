@@ -148,7 +148,7 @@ export function Production({ source }: { source: ResourceSource }) {
 }
 
 function operationRow(operation: OperationStatus): PanelRow {
-  const { op, kind, command, requestedBy, by, state, code, startedWallMs, transcript } = operation;
+  const { op, command, requestedBy, by, state, code, startedWallMs, transcript } = operation;
   const steps = transcript.length > 0 && (
     <details>
       <summary>Transcript</summary>
