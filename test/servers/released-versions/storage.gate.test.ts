@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { z } from "zod";
-import type { Poll, Reply } from "#shared/domain/messages.ts";
+import { type Poll, type Reply, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { Deliveries, Status } from "#shared/protocol/api.ts";
 import type { Client } from "../../../cli/client.ts";
 import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts";
@@ -12,6 +12,8 @@ import { OLDEST_PROTOCOL_VERSION } from "#shared/domain/version.ts";
 
 const ANSWER_MS = 20_000;
 const RUN_MS = 120_000;
+/** What the previous release's agents always report of a server, and the first release's did not. */
+const NEWER_FIELDS = { wroteOutsideReign: false };
 
 /** What the coordinator has stored of a status; the rest comes with polls. */
 function storedOf(status: Status): object {
@@ -118,8 +120,9 @@ describe.each(RELEASED)("the storage of version %s", (version) => {
       for (const [agent, { poll }] of last) {
         const installation = confirmed.get(agent);
         const server = poll.server && {
+          ...NEWER_FIELDS,
           ...poll.server,
-          health: undefined,
+          health: UNKNOWN_HEALTH,
           ...(PREVIOUS.includes(version) && poll.server),
         };
         const next = {

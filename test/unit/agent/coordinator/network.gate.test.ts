@@ -199,7 +199,10 @@ const CASES: Record<UnreachableCause, [string, () => Promise<Place>][]> = {
     ["junk", () => web((_, response) => response.end("hello"))],
     ["another document", () => web((_, response) => response.end('{"ok":true}'))],
     ["half of a reply", () => web(malformed((text) => text.slice(0, text.length / 2)))],
-    ["a lease with an unknown field", () => web(malformed((text) => text.replace('"lease":{', '"lease":{"extra":1,')))],
+    [
+      "the end of a lease with an unknown field",
+      () => web(malformed((text) => text.replace('"leaseEnded":{', '"leaseEnded":{"extra":1,'))),
+    ],
     ["a reply with a field of another kind", () => web(malformed((text) => text.replace('"epoch":2', '"epoch":"2"')))],
     ["a reply without a signature", () => web(signed(() => ({})))],
   ],
