@@ -10,7 +10,7 @@
  */
 #include "common.pml"
 
-/* The bounds of a search. db2 may be outside the electorate, or join later. db1 may run an earlier version. */
+/* The bounds of a search. db2 may be outside the electorate, or join later. */
 byte epochs = 3, hasOutsider = 0, hasNewcomer = 0, hasOldImage = 0;
 byte seekResumption, seekFailoverAfterIt, seekReplacedElection;
 
@@ -48,6 +48,21 @@ bit isEnded, isByTimeout, isLocal;
 byte promoteTo = NOBODY, promoteEpoch, promoteLeft;
 bit promoteAfterTimeout;
 
+inline openServer(m, e, ticks) {
+  printf("db%d opens in epoch %d\n", m, e);
+  EACH_MEMBER { GUARANTEE(!db[i].open, "G1: two servers accept writes\n") }
+  db[m].open = e; db[m].attempted = e; db[m].epochSeen = MAX(db[m].epochSeen, e); db[m].lease = ticks
+}
+
+/* Spec: PROOF-2. Code: finishFence. */
+inline stopServer(m) {
+  printf("db%d has stopped its server, and releases epoch %d\n", m, db[m].open);
+  db[m].released = db[m].open; db[m].open = 0; db[m].lease = 0
+}
+
+/* ---- The other members ---- */
+
+/* db0 asks for its running epoch, or else for the next. Spec: ALONE-4, ALONE-9. Code: findPromiseRefusal. */
 #define ASKED (db[0].open -> db[0].open : db[0].attempted + 1)
 #define MAY_PROMISE (HAS(known, me) && ASKED <= epochs && \
   (!refusesAfterElection || (!db[me].attempted && db[me].epochSeen <= continues)))
