@@ -184,8 +184,8 @@ class Single extends Story {
   }
 }
 
-/** `agentOf`: the `rex.mjs` of the first agents, if they are not today's. */
-export function withSingle(tool: Tool, agentOf?: (single: Single) => string): Single {
+/** `codeOf`: the `rex.mjs` of the first agents and of the first coordinator, if they are not today's. */
+export function withSingle(tool: Tool, codeOf?: () => Promise<{ agentRex: string; coordinatorRex: string }>): Single {
   const single = new Single();
   const setup: Setup = SETUPS[tool];
   const database = setup.database(single);
@@ -196,7 +196,7 @@ export function withSingle(tool: Tool, agentOf?: (single: Single) => string): Si
     single.cluster = await single.stage.cluster({
       count: 1,
       server: setup.keys(single),
-      ...(agentOf && { agentRex: agentOf(single) }),
+      ...(await codeOf?.()),
       startServers: async (members, pristine) => {
         await setup.configure(single, members[0]!);
         await startReadOnly(members, pristine);

@@ -10,6 +10,7 @@ import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { assertOk } from "../../../agent/engine/refusal.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
 import { createExtraMember } from "../../support/harness/pristine.ts";
+import { checkOutRelease } from "../../support/harness/released-checkout.ts";
 import { DATABASES, OUTSIDE } from "../../tools/chaos/database.ts";
 import { commitOf, RELEASED } from "../../fixtures/released/read.ts";
 import { backupsOf, checkpoint } from "../backups/binlog.ts";
@@ -29,7 +30,15 @@ const STEP_MS = 240_000;
 export function testBackupsOf(tool: Tool): void {
   const rexOf = (version: string) =>
     checkOutAgent(commitOf(version), join(single.stage.tempdir, `released-${version}`));
-  const single = withSingle(tool, () => rexOf(VERSIONS[0]!));
+  // Today's coordinator refuses the agents before 0.7.0, and that release's serves them all.
+  const single = withSingle(tool, async () => ({
+    agentRex: rexOf(VERSIONS[0]!),
+    coordinatorRex: join(
+      await checkOutRelease(commitOf("7"), join(single.stage.tempdir, "released")),
+      "cli",
+      "rex.mjs",
+    ),
+  }));
   const isPostgres = () => single.engine === "postgres";
   let id = 0;
 
@@ -137,6 +146,8 @@ export function testBackupsOf(tool: Tool): void {
 
   test("after an upgrade of Interrex, a backup succeeds and warns of unlogged or MEMORY tables", async () => {
     await commentMemoryTable("");
+    await single.cluster.coordinator.upgrade();
+    await single.cluster.host("app1").upgradeAgent();
     await upgrade();
     expect(await single.rex("backup")).toMatch(isPostgres() ? /brief_unlogged/ : /app\.brief_memory.*MEMORY/);
   });
