@@ -41,12 +41,13 @@ export async function readBackup(path: string): Promise<CoordinatorBackup> {
   if (bytes.length === 0) throw invalid("is empty");
   if (bytes[0] === 0x1f && bytes[1] === 0x8b)
     throw invalid("is compressed", "unpack it first: `zcat FILE | rex ... -`");
-  if (decodeUtf8(bytes) === null)
+  const text = decodeUtf8(bytes);
+  if (text === null)
     throw invalid(
       "is not text in UTF-8",
       "if it is UTF-16, convert it first: `iconv -f UTF-16 -t UTF-8 FILE | rex ... -`",
     );
-  const value = tryParseJson(bytes);
+  const value = tryParseJson(text);
   if (typeof value?.interrexBackup !== "number") throw invalid("is not a coordinator backup, or is truncated");
   if (value.interrexBackup > BACKUP_FORMAT) throw invalid("is of a later version", "upgrade rex");
   const backup = zCoordinatorBackup.safeParse(value).data;
@@ -58,12 +59,14 @@ export async function readBackup(path: string): Promise<CoordinatorBackup> {
 /** Whether the file is empty or a backup of any version, and so may be overwritten. False if it cannot be read. */
 export async function isReplaceable(path: string): Promise<boolean> {
   const bytes = await readUpTo(path, MAX_BYTES).catch(() => null);
-  return bytes !== null && (bytes.length === 0 || typeof tryParseJson(bytes)?.interrexBackup === "number");
+  return (
+    bytes !== null && (bytes.length === 0 || typeof tryParseJson(decodeUtf8(bytes) ?? "")?.interrexBackup === "number")
+  );
 }
 
-function tryParseJson(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } | null {
+function tryParseJson(text: string): { interrexBackup?: unknown; sha256?: unknown } | null {
   try {
-    return JSON.parse(decodeUtf8(bytes) ?? "") as object | null;
+    return JSON.parse(text) as object | null;
   } catch {
     return null;
   }
